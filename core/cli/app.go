@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/core/cli/trust"
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/operator"
@@ -43,8 +44,8 @@ func App(getenv func(string) string, b env.Build) *command.App {
 	app.External = func() []*command.Command { return externalCommands(getenv("PATH")) }
 	itself := func() *command.App { return app }
 	completer := command.Completer{Values: complete.Values, External: completeExternal}
-	app.Commands = append(app.Commands, command.ManualCommand(itself, "1"))
-	app.Commands = append(app.Commands, light(command.CompleteCommand(itself, completer))...)
+	app.Commands = append(app.Commands, standalone(command.ManualCommand(itself, "1")))
+	app.Commands = append(app.Commands, standalone(command.CompleteCommand(itself, completer)))
 	return app
 }
 
@@ -54,7 +55,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 		Name:      "fleet",
 		Summary:   "manage machines that accept no inbound connections",
 		Version:   version,
-		Flags:     operator.CommonFlags(),
+		Flags:     cmdflags.CommonFlags(),
 		Commands:  commands,
 		Topics:    topics,
 		Examples:  examples,
@@ -81,16 +82,16 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 			artifact.Command(b),
 			artifact.ImageCommand(b),
 			audit.Command(),
-			command.CompletionCommand(""),
-			configCommand(),
+			standalone(command.CompletionCommand("")),
+			standalone(configCommand()),
 			depot.Command(b),
-			mux.Command(b, runFor),
-			plugin.Command(b),
+			standalone(mux.Command(b, runFor)),
+			standalone(plugin.Command(b)),
 			release.Command(via),
 			signers.Command(b),
 			team.Command(b),
 			trust.Command(b),
-			versionCommand(b.Version),
+			standalone(versionCommand(b.Version)),
 		},
 	)
 }
@@ -101,6 +102,12 @@ func light(commands ...*command.Command) []*command.Command {
 		c.Light = true
 	}
 	return commands
+}
+
+// standalone marks a command that never needs the latest directory of the team.
+func standalone(c *command.Command) *command.Command {
+	c.Standalone = true
+	return c
 }
 
 // meetingCommands returns the commands that work on a machine, and can meet it at the depot for that.

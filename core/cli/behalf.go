@@ -6,16 +6,25 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // runFor implements mux.RunFor.
 func runFor(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int {
 	all := commands(env.Build{}, reach.ForClient(client, p))
 	runForClient(client, all)
-	return program(std.Getenv, "", all).MainContext(ctx, args, std)
+	app := program(std.Getenv, "", all)
+	app.Around = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
+		if !allows(c.Mux(), c) { // before the mux reads a job's files, or asks the depot
+			return errDeclined
+		}
+		return teamcall.Around(ctx, c, run)
+	}
+	return app.MainContext(ctx, args, std)
 }
 
 // errDeclined makes the client run the command itself. Nobody sees the text.
@@ -46,9 +55,9 @@ func runForClient(client reach.Behalf, commands []*command.Command) {
 
 // allows reports whether the mux may run this call of a command.
 func allows(rule command.Mux, c *command.Call) bool {
-	globals := operator.GlobalsOf(c)
+	globals := cmdflags.GlobalsOf(c)
 	switch {
-	case rule.Begins == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(operator.InviteVariable) != "":
+	case rule.Begins == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(factory.InviteVariable) != "":
 		return false
 	case globals.TokenFile != "" && !reach.SameEverywhere(c.File(globals.TokenFile)):
 		return false

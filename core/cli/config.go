@@ -9,15 +9,15 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 type configOptions struct {
 	key string
 }
 
-// parallelFlag declares the only configuration key that is not a global flag. operator.Settings reads its value.
+// parallelFlag declares the only configuration key that is not a global flag. factory.Settings reads its value.
 func parallelFlag() command.Flag {
 	return command.Int(new(int), "parallel", fanout.DefaultParallel, "").Hidden()
 }
@@ -38,7 +38,7 @@ fleet help environment lists the keys and variables. This command does not conta
 }
 
 func runConfig(c *command.Call, opts configOptions) error {
-	settings, err := operator.Settings(c, parallelFlag())
+	settings, err := factory.Settings(c, parallelFlag())
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func runConfig(c *command.Call, opts configOptions) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintList(c, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: operator.DirsOf(c.Getenv).ConfigFiles()}, settings)
+		return command.PrintList(c, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: factory.Of(c).Dirs.ConfigFiles()}, settings)
 	}
 	if oneKey {
 		_, err := c.Stdout.Println(settings[0].Value)

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/cli/complete"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // As in git, a program named fleet-NAME on PATH becomes the command "fleet NAME". fleet starts the program
@@ -67,7 +67,7 @@ func externalCommand(name, program string) *command.Command {
 // externalEnviron returns the environment for an external command. Each global setting that differs from its
 // default is exported as a variable, so the same settings apply if the program calls fleet.
 func externalEnviron(c *command.Call) ([]string, error) {
-	settings, err := operator.Settings(c)
+	settings, err := factory.Settings(c)
 	if err != nil {
 		return nil, err
 	}

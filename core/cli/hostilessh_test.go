@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -118,7 +119,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		"host link " + evilID + there, "update " + evilID, "rollback " + evilID, "uninstall " + evilID, "uninstall --json " + evilID,
 		"signers ls " + evilID, "signers rm " + evilID + " --key " + fingerprint, "proxy show " + evilID,
 	} {
-		app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: table}
+		app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: table}
 		words := append([]string{"fleet"}, strings.Fields(line)...)
 		var out, errOut bytes.Buffer
 		exit := app.MainContext(t.Context(), words, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv})

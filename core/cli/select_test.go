@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -101,7 +102,7 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	a.Machines[0].Name, a.Machines[2].Name = "old-web", "web-1" // web-1 was renamed, and web-2 got its old name
 	find := func(word string) (lookup.Machine, error) {
-		app := &command.App{Name: "fleet", Flags: operator.CommonFlags()}
+		app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags()}
 		var m lookup.Machine
 		var err error
 		app.Commands = []*command.Command{{Name: "find", Run: func(ctx context.Context, c *command.Call) error {

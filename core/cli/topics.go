@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/cli/install"
 	"fleet.example/fleet/core/cli/order"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -110,7 +111,7 @@ your SSH configuration and can be deleted.`}
 // otherVariables has the variables that are more than the value of a flag.
 var otherVariables = [][2]string{
 	{"FLEET_ARTIFACT_DIR", "the first directory to search for artifacts"},
-	{operator.InviteVariable, "the file from fleet team add --invite with which a job finds its team"},
+	{factory.InviteVariable, "the file from fleet team add --invite with which a job finds its team"},
 	{"FLEET_PLUGIN_DIR", "the first directory to search for plugins"},
 	{"FLEET_SIGN_KEY", "the private key of a job, or the one that signs artifacts"},
 	{"HTTPS_PROXY, NO_PROXY", "the proxy for the plane and the depot"},

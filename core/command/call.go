@@ -128,3 +128,11 @@ func (a *App) runExternal(ctx context.Context, inv *invocation, std IO) error {
 func (c *Call) IsLight() bool {
 	return c.line != nil && slices.ContainsFunc(c.line.path, func(cmd *Command) bool { return cmd.Light || cmd.Mux.Begins != NotInMux })
 }
+
+// IsStandalone reports whether the command or one of its groups is Standalone.
+func (c *Call) IsStandalone() bool {
+	return c.line != nil && slices.ContainsFunc(c.line.path, func(cmd *Command) bool { return cmd.Standalone })
+}
+
+// Mux returns the command's field Mux.
+func (c *Call) Mux() Mux { return c.line.leaf.Mux }

@@ -110,6 +110,8 @@ type Command struct {
 	Mux         Mux
 	// Light tells App.Around that this command and those below it must not wait for a slow preparation.
 	Light bool
+	// Standalone tells App.Around that this command and those below it need no preparation at all.
+	Standalone bool
 
 	Run func(ctx context.Context, c *Call) error
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the
@@ -170,6 +172,10 @@ type Call struct {
 	Usage string   // the usage line of the command
 
 	Version string // the version of the program
+
+	// Factory owns what the program opens for this command. App.Around sets it, and the copies of a Call share it. Its type
+	// belongs to the program: see package factory for fleet's.
+	Factory interface{ Close() }
 
 	// JSON and JSONLines are the values of --json and --jsonl (see JSONFlags). --jsonl turns --json off, so that no
 	// command mixes both formats.

@@ -109,6 +109,7 @@ type Route struct {
 type Client struct {
 	url, pin  string
 	transport *http.Transport
+	borrowed  bool
 }
 
 // NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
@@ -140,11 +141,20 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		DisableCompression:     true,
 		ExpectContinueTimeout:  2 * time.Second,
 	}
-	return &Client{url, pin, route.Proxy.Apply(transport, route.ProxyRoots)}
+	return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots)}
 }
 
-// Close closes the idle connections.
-func (c *Client) Close() { c.transport.CloseIdleConnections() }
+// Borrow returns a client that uses the same connections, and leaves them open when it is closed.
+func (c *Client) Borrow() *Client {
+	return &Client{url: c.url, pin: c.pin, transport: c.transport, borrowed: true}
+}
+
+// Close closes the idle connections, unless they are borrowed.
+func (c *Client) Close() {
+	if !c.borrowed {
+		c.transport.CloseIdleConnections()
+	}
+}
 
 type request struct {
 	method, path string

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -145,7 +146,7 @@ func (a *Agents) open(_ context.Context, c *command.Call, m lookup.Machine) (rea
 // Run runs a command of fleet that reaches machines.
 func (a *Agents) Run(args ...string) (out, errOut string, exit int) {
 	a.t.Helper()
-	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.Linked, Open: a.open})}
+	app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.Linked, Open: a.open})}
 	var o, e bytes.Buffer
 	exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: a.Getenv})
 	return o.String(), e.String(), exit

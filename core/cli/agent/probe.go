@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
@@ -90,11 +90,10 @@ func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit t
 }
 
 func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration) (fanout.Outcome, error) {
-	plane, err := ask.Connect(one.Call)
+	_, plane, err := factory.Of(one.Call).Connect()
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	defer plane.Close()
 	if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestProbe); err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -119,7 +118,7 @@ func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	return fanout.Outcome{Document: doc, Words: view.Clean(view.ReadinessWords(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
-		screen.PrintBlockers(w, one.Label(), operator.HostOf(one.Call, one.ID), r.Blockers)
+		screen.PrintBlockers(w, one.Label(), factory.Of(one.Call).HostOf(one.ID), r.Blockers)
 		return flush()
 	}}
 }

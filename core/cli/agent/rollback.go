@@ -45,7 +45,6 @@ func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *command.Cal
 	if err != nil {
 		return err
 	}
-	defer installer.Close()
 	return opts.orOrder.Run(ctx, c, sel, rollback{installer})
 }
 

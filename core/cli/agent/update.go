@@ -99,7 +99,6 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if err != nil {
 		return err
 	}
-	defer installer.Close()
 	return opts.orOrder.Run(ctx, c, sel, &updatePlan{opts: opts, env: e, installer: installer})
 }
 

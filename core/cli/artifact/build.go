@@ -35,6 +35,7 @@ func buildCommand(b env.Build) *command.Command {
 	opts := new(buildOptions)
 	return &command.Command{
 		Name:       "build",
+		Standalone: true,
 		Args:       "DIR",
 		Summary:    "pack the programs in DIR into a signed artifact",
 		Help:       "DIR contains agentd, agentd-shim and fleet-plugins, built for one platform.",

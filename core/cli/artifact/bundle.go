@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -80,7 +81,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if st, err := os.Lstat(out); out == "" || out == "-" || err == nil && !st.Mode().IsRegular() {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -31,11 +32,10 @@ func (opts *bundleOptions) checkImage(p *operator.Plane) error {
 
 // addImage puts the secrets of a new image into a bundle, and records the image for the team.
 func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name string, b *artifact.Bundle) error {
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	if err := teamcall.CheckMaySeal(ctx, c, p, client); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name stri
 		return fmt.Errorf("cannot get a token for the image: %w", err)
 	}
 	b.ImageKey = key.Encode()
-	return team.AddImage(ctx, teamcall.Session(c, p, ""), name, key)
+	return team.AddImage(ctx, factory.TeamSession(c, p, ""), name, key)
 }
 
 // joinTokenFile makes a join token for an image, and returns it as a file has it. The image also gets one at a plane

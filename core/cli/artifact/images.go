@@ -6,10 +6,10 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 func imagesCommand() *command.Command {
@@ -38,7 +38,7 @@ type imageDoc struct {
 }
 
 func runImages(ctx context.Context, c *command.Call) error {
-	p, err := operator.KnownPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func runImages(ctx context.Context, c *command.Call) error {
 }
 
 func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	images, err := team.Images(ctx, teamcall.Session(c, p, ""))
+	images, err := team.Images(ctx, factory.TeamSession(c, p, ""))
 	if err != nil {
 		return err
 	}

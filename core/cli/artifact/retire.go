@@ -6,9 +6,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -29,12 +28,12 @@ still join with a file from fleet admit.`,
 }
 
 func runRetire(ctx context.Context, c *command.Call) error {
-	p, err := operator.KnownPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}
 	name := c.Arg(0)
-	retired, err := team.RetireImages(ctx, teamcall.Session(c, p, ""), name)
+	retired, err := team.RetireImages(ctx, factory.TeamSession(c, p, ""), name)
 	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
@@ -58,11 +57,10 @@ func runRetire(ctx context.Context, c *command.Call) error {
 
 // endJoinTokens ends the join tokens of all images with a name, and returns how many it has ended.
 func endJoinTokens(ctx context.Context, c *command.Call, name string) (ended int, err error) {
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return 0, err
 	}
-	defer client.Close()
 	tokens, err := client.JoinTokens(ctx)
 	if err != nil {
 		return 0, err

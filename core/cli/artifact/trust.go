@@ -16,12 +16,13 @@ import (
 
 func trustCommand(b env.Build) *command.Command {
 	return command.WithDone(&command.Command{
-		Name:    "trust",
-		Args:    "PUBLIC-KEY-FILE",
-		Summary: "trust the artifacts that are signed with a key",
-		Min:     1,
-		Max:     1,
-		Run:     env.With(b, runTrust),
+		Name:       "trust",
+		Standalone: true,
+		Args:       "PUBLIC-KEY-FILE",
+		Summary:    "trust the artifacts that are signed with a key",
+		Min:        1,
+		Max:        1,
+		Run:        env.With(b, runTrust),
 	})
 }
 

@@ -10,13 +10,14 @@ import (
 
 func verifyCommand(b env.Build) *command.Command {
 	return &command.Command{
-		Name:    "verify",
-		Args:    "MANIFEST",
-		Summary: "verify the signature and the archive of an artifact",
-		Min:     1,
-		Max:     1,
-		Flags:   command.JSONFlags(false),
-		Run:     env.With(b, runVerify),
+		Name:       "verify",
+		Standalone: true,
+		Args:       "MANIFEST",
+		Summary:    "verify the signature and the archive of an artifact",
+		Min:        1,
+		Max:        1,
+		Flags:      command.JSONFlags(false),
+		Run:        env.With(b, runVerify),
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/screen"
@@ -50,11 +50,10 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	filter := planeclient.AuditFilter{Machine: opts.machine}
 	if opts.since > 0 {

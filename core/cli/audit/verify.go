@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type verifyOptions struct {
@@ -32,11 +32,10 @@ this is the reason, --reset accepts the chain as it is now.`,
 }
 
 func runVerify(ctx context.Context, c *command.Call, opts verifyOptions) error {
-	plane, client, err := operator.Connect(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	var chain auditChain
 	if !opts.reset {

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -49,7 +49,7 @@ func Values(ctx context.Context, c *command.Call, s command.Slot) (found []comma
 	case s.Takes("HOST"):
 		for _, l := range reach.StoredLinks(c) {
 			found = append(found, command.Candidate{Word: l.Host, Description: l.Name})
-			// These commands also accept the name of a machine as HOST (see operator.FindHost).
+			// These commands also accept the name of a machine as HOST (see factory.FindHost).
 			if l.Name != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) {
 				found = append(found, command.Candidate{Word: l.Name, Description: l.Host})
 			}
@@ -69,11 +69,10 @@ func hasMachines(c *command.Call) bool {
 
 // wordsAtPlane asks the plane for the names or labels that start with prefix.
 func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Client, context.Context, string) (wire.Words, error), prefix string) ([]string, error) {
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, LookUpWithin)
 	defer cancel()
 	w, err := ask(client, ctx, prefix)

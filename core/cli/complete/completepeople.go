@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -19,11 +20,10 @@ func namesPerson(command string) bool {
 
 // atPlane calls ask() with a client that has little time. It does nothing without a login.
 func atPlane(ctx context.Context, c *command.Call, ask func(context.Context, *operator.Plane, *planeclient.Client)) {
-	p, client, err := operator.Connect(c)
+	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, LookUpWithin)
 	defer cancel()
 	ask(ctx, p, client)

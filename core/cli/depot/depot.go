@@ -11,12 +11,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // Command returns fleet depot.
 func Command(b env.Build) *command.Command {
+	serve := serveflag.Command(runServe)
+	serve.Standalone = true
 	return &command.Command{
 		Name:    "depot",
 		Summary: "exchange output and files with machines that SSH does not reach",
@@ -29,7 +31,7 @@ depot, fleet shell, cp, forward and others meet a machine without a link: see --
 Run fleet depot serve on a server, and then the command that it prints on your computer. An
 S3-compatible bucket works too: see fleet help depot use.`,
 		Replaceable: true,
-		Sub:         []*command.Command{useCommand(b), showCommand(), forgetCommand(), serveflag.Command(runServe)},
+		Sub:         []*command.Command{useCommand(b), showCommand(), forgetCommand(), serve},
 	}
 }
 
@@ -44,13 +46,13 @@ can read that output if you choose the depot again. In a team, the team stops us
 }
 
 func runForget(_ context.Context, c *command.Call) error {
-	if err := operator.DirsOf(c.Getenv).ForgetDepot(); err != nil {
+	if err := factory.Of(c).Dirs.ForgetDepot(); err != nil {
 		return err
 	}
-	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(nil); err != nil {
+	if err := factory.Of(c).Dirs.KeepMeetingDepot(nil); err != nil {
 		return err
 	}
-	return teamcall.Note(c, operator.DepotChange)
+	return factory.Of(c).NoteForTeam(operator.DepotChange)
 }
 
 // runServe replaces this process with depotd.

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -15,7 +16,7 @@ import (
 // plane's team has another depot, which stays the choice.
 func UseInvited(ctx context.Context, c *command.Call, plane *operator.Plane, invited *invitation.Servers) (chosen bool, err error) {
 	place := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
-	d, err := operator.DepotAt(c, place)
+	d, err := factory.Of(c).DepotAt(place)
 	if err != nil {
 		return false, err
 	}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type depotDoc struct {
@@ -52,7 +52,7 @@ run fleet depot use again.`,
 }
 
 func runShow(ctx context.Context, c *command.Call) error {
-	place, err := operator.DepotPlace(c)
+	place, err := factory.Of(c).DepotPlace()
 	if err != nil {
 		return err
 	}
@@ -69,13 +69,12 @@ func runShow(ctx context.Context, c *command.Call) error {
 }
 
 func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
-	d, err := operator.DepotAt(c, doc.Location)
+	d, err := factory.Of(c).DepotAt(doc.Location)
 	if err != nil {
 		return err
 	}
 	defer d.Close()
 	if finder, err := ordering.OpenFinder(c); err == nil { // a depot can be shown without a login
-		defer finder.Client.Close()
 		ownErr := finder.FreeFiles(ctx, d, "")
 		teamErr := finder.FreeTeamFiles(ctx, d)
 		if err := cmp.Or(ownErr, teamErr); err != nil {
@@ -96,7 +95,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
 }
 
 func printDepot(c *command.Call, doc depotDoc) error {
-	key, err := operator.DirsOf(c.Getenv).DepotKey()
+	key, err := factory.Of(c).Dirs.DepotKey()
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -99,7 +100,7 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
-	plane, err := operator.CurrentPlane(c)
+	plane, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}
@@ -108,7 +109,7 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if opts.forMeetings {
 		return useForMeetings(ctx, c, place, &key)
 	}
-	d, err := operator.DepotAt(c, place)
+	d, err := factory.Of(c).DepotAt(place)
 	if err != nil {
 		return err
 	}
@@ -129,7 +130,7 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 
 // choose stores the choice for this computer, and for the plane's team if it has one.
 func choose(c *command.Call, plane *operator.Plane, place depot.Location) error {
-	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
+	if err := factory.Of(c).Dirs.KeepDepot(place); err != nil {
 		return err
 	}
 	return plane.NoteForTeam(operator.DepotChange)
@@ -139,10 +140,10 @@ func useForMeetings(ctx context.Context, c *command.Call, place depot.Location, 
 	if place.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot join streams")
 	}
-	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c), place, ordering.Route(c), key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c), factory.Of(c).DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
-	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(&place); err != nil {
+	if err := factory.Of(c).Dirs.KeepMeetingDepot(&place); err != nil {
 		return err
 	}
 	return printDepot(c, depotDoc{Location: place})
@@ -150,7 +151,7 @@ func useForMeetings(ctx context.Context, c *command.Call, place depot.Location, 
 
 // testDepot does what a submission, a machine and a reader do.
 func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key batch.Key) error {
-	if err := d.LearnUploads(ctx, operator.DirsOf(c.Getenv), true); err != nil {
+	if err := d.LearnUploads(ctx, factory.Of(c).Dirs, true); err != nil {
 		return err
 	}
 	// The depot accepts a clock that is an hour behind its own.

@@ -11,7 +11,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/cmdflags"
 )
 
 // copyProgress shows the progress of a copy on the last line of a terminal. It removes that line
@@ -32,7 +32,7 @@ type copyProgress struct {
 func newCopyProgress(c *command.Call) *copyProgress {
 	p := &copyProgress{began: time.Now()}
 	p.size.Store(-1)
-	if command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !operator.GlobalsOf(c).Verbose && !c.WantsJSON() {
+	if command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !cmdflags.GlobalsOf(c).Verbose && !c.WantsJSON() {
 		p.w = c.Stderr.Raw()
 	}
 	return p

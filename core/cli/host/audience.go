@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -45,11 +46,10 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	if err != nil && !order.IsAnnouncement(value) {
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	m, err := lookup.AtPlane(ctx, client, c.Arg(0), true)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package host
 import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -23,7 +24,7 @@ type linksDoc struct {
 
 // loadLinks returns the selected plane, and the links to its machines.
 func loadLinks(c *command.Call) (*operator.Plane, []operator.Link, error) {
-	plane, err := operator.CurrentPlane(c)
+	plane, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, nil, err
 	}

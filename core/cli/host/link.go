@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
@@ -46,11 +47,10 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	if err := opts.destination.Check(c, opts.host); err != nil {
 		return err
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	in, err := e.Installer(p, client)
 	if err != nil {
 		return err

@@ -7,6 +7,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -28,7 +30,7 @@ have several values are lists.
 The command does not connect, and writes no files of OpenSSH. With -v, it lists the settings
 that fleet ignores on standard error. The transport is not part of this configuration;
 fleet test -v shows it.`,
-		Flags: command.JSONFlags(false).With(operator.SSHFlags(&opts.ssh).With(
+		Flags: command.JSONFlags(false).With(cmdflags.SSHFlags(&opts.ssh).With(
 			command.String(&opts.ssh.User, "l", "", "log in as `USER`"),
 		).For("SSH")...),
 		Min:        1,
@@ -39,7 +41,7 @@ fleet test -v shows it.`,
 }
 
 func runSSHConfig(ctx context.Context, c *command.Call, opts sshConfigOptions) error {
-	h, err := operator.FindHost(ctx, c, strings.TrimSpace(opts.host), opts.ssh)
+	h, err := factory.FindHost(ctx, c, strings.TrimSpace(opts.host), opts.ssh)
 	if err != nil {
 		return err
 	}
@@ -50,7 +52,7 @@ func runSSHConfig(ctx context.Context, c *command.Call, opts sshConfigOptions) e
 	for _, w := range conf.Warnings() {
 		c.Notef("ssh: %s", w)
 	}
-	if operator.GlobalsOf(c).Verbose {
+	if cmdflags.GlobalsOf(c).Verbose {
 		c.Notef("%s", conf.Origin())
 		for _, l := range conf.NotHonoured() {
 			c.Notef("ignored: %s %s", l.Keyword, l.Value)

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -187,11 +188,10 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	if err != nil {
 		return err
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	plane := keyring.Admitter{Client: client, Call: c, Plane: p}
 	if opts.skipExisting {
 		if names, err = opts.withoutAdmitted(ctx, plane, names); err != nil {

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -98,11 +99,10 @@ func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call
 	if err != nil {
 		return err
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c, Plane: p}, code, labels)
 }
 

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -82,11 +83,10 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *env.Env, c *com
 			return err
 		}
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	a := &approval{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
 		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Held: []copyDoc{}, Absent: []string{}}}
 	waiting, err := findCopies(ctx, a.plane)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -31,10 +32,10 @@ type byCode struct {
 // cannot prompt, or if the problem is anything other than a missing login.
 func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
-	if f == nil || f.Code != wire.CodeLoginRequired || operator.GlobalsOf(c).TokenFile != "" || !c.Interactive() {
+	if f == nil || f.Code != wire.CodeLoginRequired || factory.Of(c).Identity.HasToken() || !c.Interactive() {
 		return nil, nil, was
 	}
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, nil, was
 	}

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -29,11 +30,10 @@ func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	_, client, err := e.Plane()
+	_, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	did, err := client.Deny(ctx, code.Short)
 	return c.Show(view.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))

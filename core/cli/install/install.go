@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -193,7 +194,7 @@ func (opts *installOptions) check(c *command.Call) error {
 
 // installOne installs on the host that the argument names. The ten steps are in package install.
 func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *command.Call, o install.Options) error {
-	plane, client, err := e.Plane()
+	plane, client, err := factory.Of(e.Call).Connect()
 	loggedIn := err == nil
 	if !loggedIn {
 		plane, client, err = withoutSession(c, err)

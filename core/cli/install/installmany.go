@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -42,7 +43,7 @@ func installMany(ctx context.Context, e *env.Env, base install.Options, file str
 	if err != nil {
 		return err
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return err
 	}

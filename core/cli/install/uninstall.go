@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
@@ -79,7 +80,6 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Ca
 	if err != nil {
 		return err
 	}
-	defer installer.Close()
 	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork})
 }
 
@@ -115,9 +115,8 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	if err := cmp.Or(env.CheckScope(o.Scope), opts.destination.Check(c, o.Host)); err != nil {
 		return err
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err == nil {
-		defer client.Close()
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
 		p, client = nil, nil
 	}

@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -52,7 +52,7 @@ type waitingCopies struct {
 
 func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
 	c, p := plane.Call, plane.Plane
-	images, err := team.Images(ctx, teamcall.Session(c, p, ""))
+	images, err := team.Images(ctx, factory.TeamSession(c, p, ""))
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -76,7 +76,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	w, unknown := openRequests(images, entries, requests.Sealed)
 	w.markBegun(begun)
 	if unknown > 0 {
-		advice := cmp.Or(operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
+		advice := cmp.Or(factory.Of(c).Dirs.TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", view.Count(unknown, "request", "requests"), advice)
 	}
 	return w, nil

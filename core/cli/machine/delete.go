@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -50,11 +51,10 @@ func runDelete(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	plane, client, err := operator.Connect(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	d := &deletion{plane: plane, client: client, dryRun: selection.DryRun, remove: client.Delete}
 	machines, err := selection.Machines(ctx, c, d.find)

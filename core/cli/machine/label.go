@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -50,11 +51,10 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
 	if err != nil {

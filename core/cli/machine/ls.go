@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
@@ -110,11 +110,10 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	if err != nil {
 		return err
 	}
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	if filter.Releases != "" {
 		if err := requireReleases(ctx, client); err != nil {

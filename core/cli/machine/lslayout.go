@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
@@ -39,7 +40,7 @@ func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
 }
 
 func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, err
 	}

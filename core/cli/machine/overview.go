@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release"
@@ -99,11 +99,10 @@ type overviewDoc struct {
 
 // printOverview prints at most one screen if it is a greeting.
 func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error {
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	s := &survey{call: c, plane: plane, client: client}
 	if err := s.gather(ctx, isGreeting); err != nil {

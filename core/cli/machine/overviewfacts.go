@@ -13,11 +13,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -34,7 +34,7 @@ type survey struct {
 	client *planeclient.Client
 }
 
-func (s *survey) session() team.Session { return teamcall.Session(s.call, s.plane, "") }
+func (s *survey) session() team.Session { return factory.TeamSession(s.call, s.plane, "") }
 
 // gather gives the plane only greetWithin for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
@@ -103,8 +103,8 @@ func (s *survey) readTeam(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dirs := operator.DirsOf(s.call.Getenv)
-	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.FollowsDepot() && isInGit(v.Dir), ExchangeErr: teamcall.ExchangeError(s.call),
+	dirs := factory.Of(s.call).Dirs
+	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.FollowsDepot() && isInGit(v.Dir), ExchangeErr: factory.Of(s.call).ExchangeError(),
 		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
 	for _, former := range v.List.Former {
 		if former.At.After(s.Team.LastRemoval) {
@@ -177,11 +177,11 @@ func (s *survey) readSecrets(ctx context.Context) {
 func (s *survey) readDepot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, usageWithin)
 	defer cancel()
-	place, _ := operator.DepotPlace(s.call) // a command that needs the depot reports bad settings
+	place, _ := factory.Of(s.call).DepotPlace() // a command that needs the depot reports bad settings
 	s.HasDepot = place != nil
-	meetings, _ := operator.MeetingDepot(s.call)
+	meetings, _ := factory.Of(s.call).MeetingDepot()
 	s.CanMeet = meetings != nil
-	s.Usage = operator.DepotUsage(ctx, s.call)
+	s.Usage = factory.Of(s.call).DepotUsage(ctx)
 	if s.HasDepot && place.Bucket == "" && s.Usage == nil {
 		s.noteUnread("how full the depot is")
 	}

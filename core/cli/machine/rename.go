@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 type renameOptions struct {
@@ -45,11 +45,10 @@ func runRename(ctx context.Context, c *command.Call, opts renameOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	plane, client, err := operator.Connect(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
 	if err != nil {

@@ -13,11 +13,10 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -46,11 +45,10 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
-	p, client, err := ask.ConnectPlane(c)
+	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
 	var gone *planeclient.DeletedError
@@ -142,7 +140,7 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 	}
 	row("readiness", "%s", m.Readiness.State)
 	if len(m.Readiness.Blockers) > 0 {
-		screen.PrintBlockers(w, view.MachineName(m.Name, m.ID), operator.HostOf(c, m.ID), m.Readiness.Blockers)
+		screen.PrintBlockers(w, view.MachineName(m.Name, m.ID), factory.Of(c).HostOf(m.ID), m.Readiness.Blockers)
 	}
 	if m.Accepting {
 		row("accepting", "true")

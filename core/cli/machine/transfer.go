@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/screen"
@@ -58,11 +59,10 @@ func runTransfer(ctx context.Context, c *command.Call, opts transferOptions) err
 	if err := opts.check(c); err != nil {
 		return err
 	}
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -68,11 +69,10 @@ func runWait(ctx context.Context, c *command.Call, opts waitOptions) error {
 	if err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/mux/server"
 	"fleet.example/fleet/core/workstation/operator"
@@ -48,7 +49,7 @@ func newAutoUpdater(e *muxEnv) *autoUpdater {
 // the update.
 func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	when := m.Hello.Updates
-	if when != operator.UpdatesOnConnect && when != operator.UpdatesNotice || !backoff.Sleep(ctx, updateAfter) {
+	if when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice || !backoff.Sleep(ctx, updateAfter) {
 		return
 	}
 	dirs := u.ArtifactDirs()
@@ -65,7 +66,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	name := printable.Line(link.Name)
 	for {
 		up := wire.MuxUpdate{From: m.Runs}
-		if when == operator.UpdatesNotice {
+		if when == cmdflags.UpdatesNotice {
 			if a, err := available(ctx, u.artifacts(in, m, dirs), m); err == nil {
 				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
 				m.Say(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.Runs, command.Quote(link.Name), up.To))

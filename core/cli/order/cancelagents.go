@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -71,7 +71,7 @@ func cancelOverSSH(ctx context.Context, c *command.Call, via reach.Reach, finder
 	orders = slices.DeleteFunc(slices.Clone(orders), func(r wire.OrderRecord) bool { return r.State != wire.OrderCancelled })
 	machines, err := finder.Machines(orders)
 	if err != nil {
-		operator.Verbosef(c, "cannot tell the machines: %v", err)
+		cmdflags.Verbosef(c, "cannot tell the machines: %v", err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, cancelWithin)
@@ -87,7 +87,7 @@ func cancelOverSSH(ctx context.Context, c *command.Call, via reach.Reach, finder
 		}
 		group.Go(func() error {
 			if err := links.Cancel(ctx, fanout.Alone(c, m), orders[i].ID); err != nil {
-				operator.Verbosef(c, "cannot tell %s: %v", m.Label(), err)
+				cmdflags.Verbosef(c, "cannot tell %s: %v", m.Label(), err)
 				return nil
 			}
 			told.Add(1)

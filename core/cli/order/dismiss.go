@@ -39,7 +39,6 @@ func (opts *dismissOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	defer finder.Client.Close()
 	dismissals, err := opts.choose(ctx, finder, c.Args)
 	if err != nil {
 		return err

@@ -104,7 +104,6 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 	if err != nil {
 		return err
 	}
-	defer finder.Client.Close()
 	found, err := finder.Find(ctx, word)
 	if err != nil {
 		return err

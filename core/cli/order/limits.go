@@ -16,17 +16,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // checkOwnLimits refuses a person's work that the team's list forbids, with a machine's exit code. A typing mistake then
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
 func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) error {
 	p := client.Plane
-	isJob := c.WantsJSON() || c.Getenv(operator.InviteVariable) != "" || operator.GlobalsOf(c).TokenFile != ""
-	hasLatestList := p.FollowsDepot() && teamcall.ExchangeError(c) == nil
+	isJob := c.WantsJSON() || factory.Of(c).Identity.Job != nil || factory.Of(c).Identity.HasToken()
+	hasLatestList := p.FollowsDepot() && factory.Of(c).ExchangeError() == nil
 	if isJob || !hasLatestList || !p.HasLimitedKey() {
 		return nil
 	}

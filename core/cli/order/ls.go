@@ -103,7 +103,6 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	defer finder.Client.Close()
 	if opts.machineSet {
 		if filter.Machine, err = batch.OrderMachine(ctx, finder.Plane, finder.Client, opts.machine); err != nil {
 			return err

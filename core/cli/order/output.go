@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -47,7 +47,7 @@ that of other sessions: see fleet help attach.`,
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
 			}
-			r := outputReader{via: via, depot: operator.ChosenDepot(c), group: group}
+			r := outputReader{via: via, depot: factory.Of(c).ChosenDepot(), group: group}
 			defer r.depot.Close()
 			return r.run(ctx, c, to)
 		}}
@@ -68,7 +68,6 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	if err != nil {
 		return err
 	}
-	defer finder.Client.Close()
 	found, err := finder.Find(ctx, c.Arg(0))
 	if err != nil {
 		return err
@@ -109,7 +108,6 @@ func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.
 	var o wire.OrderRecord
 	finder, planeErr := ordering.OpenFinder(c)
 	if planeErr == nil {
-		defer finder.Client.Close()
 		o, planeErr = findOrderBriefly(ctx, finder, ref)
 	}
 	switch {
@@ -142,7 +140,7 @@ func findOrderBriefly(ctx context.Context, finder *batch.Finder, ref batch.Refer
 // such an order, it returns the ID in the reference.
 func latestSubmitted(c *command.Call, ref batch.Reference) string {
 	id := ref.Id
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return id
 	}

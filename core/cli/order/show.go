@@ -44,7 +44,6 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach, asBatch bool
 	if err != nil {
 		return err
 	}
-	defer finder.Client.Close()
 	found, err := finder.Find(ctx, c.Arg(0))
 	if err != nil {
 		return err

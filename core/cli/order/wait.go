@@ -10,8 +10,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -42,7 +43,6 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	defer finder.Client.Close()
 	found, err := finder.Find(ctx, opts.order)
 	if err != nil {
 		return err
@@ -105,16 +105,16 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 // tryToFree frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
 // need credentials.
 func tryToFree(ctx context.Context, c *command.Call, finder *batch.Finder, id string) {
-	chosen, err := operator.DepotPlace(c)
+	chosen, err := factory.Of(c).DepotPlace()
 	if err != nil || chosen == nil || chosen.Bucket != "" {
 		return
 	}
-	d, err := operator.DepotAt(c, *chosen)
+	d, err := factory.Of(c).DepotAt(*chosen)
 	if err == nil {
 		defer d.Close()
 		err = finder.FreeFiles(ctx, d, id)
 	}
 	if err != nil {
-		operator.Verbosef(c, "cannot free files in the depot: %v", err)
+		cmdflags.Verbosef(c, "cannot free files in the depot: %v", err)
 	}
 }

@@ -19,9 +19,10 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -141,7 +142,7 @@ func printLogin(c *command.Call, me *wire.Whoami) {
 
 // LogIn starts a login session at a plane, and stores it.
 func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wire.Whoami, error) {
-	known, err := operator.DirsOf(c.Getenv).OpenPlane(url)
+	known, err := factory.Of(c).Dirs.OpenPlane(url)
 	if err != nil && !errors.Is(err, operator.ErrNoPlane) {
 		return nil, err
 	}
@@ -153,16 +154,16 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		return nil, fault.Usagef("the invitation is for %s, not for %s", s.Plane, url)
 	}
 	roots := planeclient.SystemRoots
-	switch pin := operator.GlobalsOf(c).CAPin; {
+	switch pin := cmdflags.GlobalsOf(c).CAPin; {
 	case opts.Pin != "":
 		if roots, err = operator.RootsOfPin(ctx, url, opts.Pin); err != nil {
 			return nil, err
 		}
-	case invite.Servers != nil && !operator.GlobalsOf(c).CAPinTyped:
+	case invite.Servers != nil && !cmdflags.GlobalsOf(c).CAPinTyped:
 		if roots, err = operator.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
 			return nil, explainAtSetup(err, invite.Servers)
 		}
-	case pin != "" && (known == nil || operator.GlobalsOf(c).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
+	case pin != "" && (known == nil || cmdflags.GlobalsOf(c).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
 		if roots, err = operator.RootsOfPin(ctx, url, pin); err != nil {
 			return nil, err
 		}
@@ -194,7 +195,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Secret.Reveal()})
 	fp := ssh.FingerprintSHA256(key.PublicKey())
 	if fault.CodeOf(err) == wire.CodeUnauthorized && invite.Secret.Reveal() == "" {
-		return nil, teamcall.ExplainLimitedKey(c, url, fp, err)
+		return nil, factory.Of(c).ExplainLimitedKey(url, fp, err)
 	}
 	if err != nil {
 		return nil, explainAtSetup(err, invite.Servers)
@@ -203,7 +204,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		// Warn if the account has changed: anybody can add someone else's public key to their own account.
 		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Person())
 	}
-	saved, err := operator.DirsOf(c.Getenv).SaveLogin(ctx, url, roots, fp, answer)
+	saved, err := factory.Of(c).Dirs.SaveLogin(ctx, url, roots, fp, answer)
 	if err != nil {
 		return nil, err
 	}
@@ -248,9 +249,9 @@ func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Clien
 
 // planeURL returns the URL of the plane to log in to.
 func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (string, error) {
-	given, selected := opts.url, operator.GlobalsOf(c).Plane
+	given, selected := opts.url, cmdflags.GlobalsOf(c).Plane
 	switch {
-	case given != "" && selected != "" && operator.GlobalsOf(c).PlaneGiven:
+	case given != "" && selected != "" && cmdflags.GlobalsOf(c).PlaneGiven:
 		a, err := operator.NormalURL(given)
 		if err != nil {
 			return "", err
@@ -261,12 +262,12 @@ func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (strin
 		return a, nil
 	case given != "":
 		return operator.NormalURL(given)
-	case invited != nil && !operator.GlobalsOf(c).PlaneGiven:
+	case invited != nil && !cmdflags.GlobalsOf(c).PlaneGiven:
 		return invited.Plane, nil
 	case selected != "":
 		return operator.NormalURL(selected)
 	}
-	p, err := operator.DirsOf(c.Getenv).OpenPlane("")
+	p, err := factory.Of(c).Dirs.OpenPlane("")
 	if errors.Is(err, operator.ErrNoPlane) && opts.invite.TeamPin != "" {
 		return "", fault.Usagef("the team of this invitation keeps its directory in git").
 			WithHint("check it out as ./team, and run: fleet team use team --invite-file %s", command.Quote(opts.InviteFile))

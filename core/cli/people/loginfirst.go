@@ -14,10 +14,11 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // The first login has four steps: the key, the plane, the depot and the team. Each can be repeated with the same key, so the
@@ -56,7 +57,9 @@ func explainAtSetup(err error, invited *invitation.Servers) error {
 
 // prepareComputer follows a login. It chooses the depot of an invitation, if "invited" is not nil, and starts a team.
 func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url string, invited *invitation.Servers) error {
-	p, err := operator.PlaneAt(c, url)
+	f := factory.Of(c)
+	f.SelectPlane(url)
+	p, err := f.Plane()
 	if err != nil {
 		return err
 	}
@@ -71,10 +74,10 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 	}
 	quiet := *c // the lines below replace the notes about each entry
 	quiet.JSON = true
-	if err := team.StartOrResume(ctx, teamcall.Session(&quiet, p, ""), dir); err != nil || c.WantsJSON() {
+	if err := team.StartOrResume(ctx, factory.TeamSession(&quiet, p, ""), dir); err != nil || c.WantsJSON() {
 		return err
 	}
-	state, err := operator.DirsOf(c.Getenv).State()
+	state, err := factory.Of(c).Dirs.State()
 	if err != nil {
 		return err
 	}
@@ -85,7 +88,7 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 }
 
 func useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *invitation.Servers) error {
-	earlier, _ := operator.DirsOf(c.Getenv).Depot() // the new choice replaces a damaged one
+	earlier, _ := factory.Of(c).Dirs.Depot() // the new choice replaces a damaged one
 	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
 	switch {
 	case err != nil:
@@ -105,7 +108,7 @@ func useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *
 func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator.Plane) (string, error) {
 	switch v := p.Team(); {
 	case opts.newTeam != "":
-		return operator.TeamDir(c, opts.newTeam)
+		return cmdflags.TeamDir(c, opts.newTeam)
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
 	case v != nil || c.WantsJSON():

@@ -11,22 +11,23 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // FetchDirectory gets the directory of an invitation that names one into "dir".
 func (opts *Login) FetchDirectory(ctx context.Context, c *command.Call, dir string) error {
-	known, _ := operator.DirsOf(c.Getenv).OpenPlane("") // it only helps to choose among several keys
+	known, _ := factory.Of(c).Dirs.OpenPlane("") // it only helps to choose among several keys
 	signer, done, err := keyring.Login(c, "--key", opts.KeyFile, known)
 	if err != nil {
 		return err
 	}
 	defer done()
-	s := team.Session{Printer: c, Dirs: operator.DirsOf(c.Getenv), Key: chosenKey{signer, c}}
+	s := team.Session{Printer: c, Dirs: factory.Of(c).Dirs, Key: chosenKey{signer, c}, DepotClient: factory.Of(c).DepotClient}
 	return team.FetchInvited(ctx, s, opts.invite, dir)
 }
 
@@ -48,12 +49,12 @@ func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
 
 // confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
 func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*teamdir.Accepted, error) {
-	dirs := operator.DirsOf(c.Getenv)
+	dirs := factory.Of(c).Dirs
 	id := opts.invite.Directory.Team
 	if opts.newTeam != "" {
 		return nil, fault.Usagef("--new-team cannot be used with the invitation of a team")
 	}
-	if err := operator.GlobalsOf(c).CheckTeamPin(); err != nil {
+	if err := cmdflags.GlobalsOf(c).CheckTeamPin(); err != nil {
 		return nil, err
 	}
 	dir, err := dirs.TeamCopy(id)
@@ -63,7 +64,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*te
 	if err := opts.FetchDirectory(ctx, c, dir); err != nil {
 		return nil, err
 	}
-	accepted, err := team.Accept(ctx, dirs, id, dir, cmp.Or(operator.GlobalsOf(c).TeamPin, string(opts.invite.TeamPin)))
+	accepted, err := team.Accept(ctx, dirs, id, dir, cmp.Or(cmdflags.GlobalsOf(c).TeamPin, string(opts.invite.TeamPin)))
 	if err != nil {
 		return nil, err
 	}
@@ -80,18 +81,18 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*te
 // joinTeam follows the login with a team's invitation. The key of --key also serves for the team's links.
 func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, accepted *teamdir.Accepted) error {
 	v := &accepted.View
-	p, err := operator.DirsOf(c.Getenv).OpenPlane(url)
+	p, err := factory.Of(c).Dirs.OpenPlane(url)
 	if err != nil {
 		return err
 	}
-	err = p.ChooseTeam(c, v, func(choice *operator.TeamChoice) {
+	err = factory.Of(c).ChooseTeam(p, v, func(choice *operator.TeamChoice) {
 		choice.Dir = v.Dir
 		if opts.KeyFile != "" && len(choice.SSHArgs) == 0 {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.KeyFile}}.Absolute().Args()
 		}
 	})
 	if err == nil {
-		s := teamcall.Session(c, p, opts.KeyFile)
+		s := factory.TeamSession(c, p, opts.KeyFile)
 		s.LastRead.Store(accepted)
 		err = team.Redeem(ctx, s, opts.invite)
 	}

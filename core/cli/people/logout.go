@@ -6,8 +6,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/mux"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 func logoutCommand() *command.Command {
@@ -23,10 +23,10 @@ for nothing but the next fleet logout.`,
 }
 
 func runLogout(ctx context.Context, c *command.Call) error {
-	if operator.GlobalsOf(c).TokenFile != "" {
+	if factory.Of(c).Identity.HasToken() {
 		return fault.Usagef("--token-file selects an automation token, not a login session").WithHint("fleet token rm removes a token")
 	}
-	plane, err := operator.CurrentPlane(c)
+	plane, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -57,11 +57,10 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	if err := opts.check(c); err != nil {
 		return err
 	}
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	role, err := opts.roleAfterLogin(ctx, client)
 	if err != nil {

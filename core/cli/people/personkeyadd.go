@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -46,11 +47,10 @@ func runPersonKeyAdd(ctx context.Context, c *command.Call, opts personKeyAddOpti
 	if err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	change, err := client.AddKey(ctx, opts.name, key)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/screen"
 )
 
@@ -29,11 +30,10 @@ func runPersonKeyLs(ctx context.Context, c *command.Call, opts personOptions) er
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	person, err := client.Person(ctx, opts.name)
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type personKeyRmOptions struct {
@@ -36,11 +36,10 @@ func runPersonKeyRm(ctx context.Context, c *command.Call, opts personKeyRmOption
 	if err := opts.check(); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	change, err := client.RemoveKey(ctx, opts.name, opts.fingerprint)
 	if err != nil {

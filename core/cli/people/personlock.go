@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func personLockCommand() *command.Command {
@@ -28,11 +29,10 @@ func runPersonLock(ctx context.Context, c *command.Call, opts personOptions) err
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	change, err := client.LockPerson(ctx, opts.name)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/screen"
 )
 
@@ -22,11 +22,10 @@ func personLsCommand() *command.Command {
 }
 
 func runPersonLs(ctx context.Context, c *command.Call) error {
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	list, err := client.Persons(ctx)
 	if err != nil {

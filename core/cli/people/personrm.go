@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func personRmCommand() *command.Command {
@@ -26,11 +27,10 @@ func runPersonRm(ctx context.Context, c *command.Call, opts personOptions) error
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	change, err := client.RemovePerson(ctx, opts.name)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type personRoleOptions struct {
@@ -37,11 +38,10 @@ func runPersonRole(ctx context.Context, c *command.Call, opts personRoleOptions)
 	if !wire.IsRole(opts.role) {
 		return fault.Usagef("the role must be member, operator or owner, not %q", opts.role)
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	change, err := client.SetRole(ctx, opts.name, opts.role)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -30,11 +31,10 @@ func runPersonShow(ctx context.Context, c *command.Call, opts personOptions) err
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	person, err := client.Person(ctx, opts.name)
 	if err != nil {

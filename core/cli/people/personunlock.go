@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -67,11 +68,10 @@ func runPersonUnlock(ctx context.Context, c *command.Call, opts personUnlockOpti
 	if err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	before, err := client.Person(ctx, opts.name)
 	if err != nil {

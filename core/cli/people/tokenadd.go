@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -71,11 +71,10 @@ func runTokenAdd(ctx context.Context, c *command.Call, opts tokenAddOptions) err
 	if err := opts.check(c); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	created, err := client.CreateToken(ctx, wire.TokenRequest{Name: opts.name, Scopes: opts.scopes(), ExpiresS: opts.expires.Seconds()})
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/screen"
 )
 
@@ -17,11 +17,10 @@ func tokenLsCommand() *command.Command {
 }
 
 func runTokenLs(ctx context.Context, c *command.Call) error {
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	list, err := client.Tokens(ctx)
 	if err != nil {

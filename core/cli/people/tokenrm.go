@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type tokenRmOptions struct {
@@ -28,11 +28,10 @@ func runTokenRm(ctx context.Context, c *command.Call, opts tokenRmOptions) error
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	deleted, err := client.DeleteToken(ctx, opts.name)
 	if deleted.Orders > 0 {
 		c.Notef("cancelled orders: %d", deleted.Orders)

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // maxQR is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.
@@ -39,11 +39,10 @@ machine there. On a terminal, fleet shows the link as a QR code too.`,
 }
 
 func runWeb(ctx context.Context, c *command.Call, opts webOptions) error {
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	link, certificate, err := requestWebLink(ctx, client)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func whoamiCommand() *command.Command {
@@ -20,11 +20,10 @@ func whoamiCommand() *command.Command {
 }
 
 func runWhoami(ctx context.Context, c *command.Call) error {
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	who, err := client.Whoami(ctx)
 	if err != nil {

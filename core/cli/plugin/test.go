@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/sdk/conformance/hops"
@@ -100,7 +100,7 @@ func testHere(ctx context.Context, e *env.Env, path string, options map[string]s
 
 // testThere tests a plugin on a machine over SSH.
 func testThere(ctx context.Context, e *env.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
-	h, err := operator.FindHost(ctx, e.Call, o.Host, o.SSH)
+	h, err := factory.FindHost(ctx, e.Call, o.Host, o.SSH)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}

@@ -10,9 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/screen"
 )
 
@@ -42,17 +41,16 @@ func lacksTeam(c *command.Call, err error) bool {
 	if !slices.Contains(codes, fault.CodeOf(err)) {
 		return false
 	}
-	p, err := operator.KnownPlane(c)
-	return operator.GlobalsOf(c).TokenFile != "" || err == nil && p.HasLimitedKey()
+	p, err := factory.Of(c).Plane()
+	return factory.Of(c).Identity.HasToken() || err == nil && p.HasLimitedKey()
 }
 
 // listReported prints the versions that machines have reported to the plane.
 func listReported(ctx context.Context, c *command.Call) error {
-	p, client, err := ask.ConnectPlane(c)
+	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	report, err := batch.NewResults(p, client).Releases(ctx)
 	if err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func cACommand() *command.Command {
@@ -47,11 +47,10 @@ func runCA(ctx context.Context, c *command.Call, opts signedOptions) error {
 	if err := checkNewRoot(opts); err != nil {
 		return err
 	}
-	plane, client, err := operator.Connect(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialTrust, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)

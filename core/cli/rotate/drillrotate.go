@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -40,11 +40,10 @@ func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOption
 	if opts.timeout <= 0 {
 		return fault.Usagef("--timeout must be more than 0")
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	c = silenced(c, opts.quiet)
 
 	r, err := client.SteerRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type gateOptions struct {
@@ -56,11 +56,10 @@ func runGate(ctx context.Context, c *command.Call, opts gateOptions) error {
 	if opts.leaveAbsent && (opts.status || opts.abort) {
 		return fault.Usagef("--leave-absent has no effect with --status or --abort")
 	}
-	plane, client, err := ask.ConnectPlane(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
 	mover := &leavingMover{call: c, client: client, leaves: func(s wire.RotationStraggler) bool {
 		return opts.leaveAbsent && isAway(s) || files.HasJoinToken(s.Machine)

@@ -6,10 +6,10 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // warnOfJoinFiles names the images and admissions that a rotation will make outdated, and returns all that it has found.
@@ -18,7 +18,7 @@ func warnOfJoinFiles(ctx context.Context, c *command.Call, plane *operator.Plane
 	if opts.status || opts.abort {
 		return joinfiles.Files{}
 	}
-	files, err := joinfiles.Find(ctx, teamcall.Session(c, plane, ""), client)
+	files, err := joinfiles.Find(ctx, factory.TeamSession(c, plane, ""), client)
 	// The rotation itself reports a plane that is away or wants a login.
 	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
 		c.Notef("fleet: warning: cannot tell which images and admissions have the present %s: %s", materialName(kind), err)

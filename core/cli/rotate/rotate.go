@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
@@ -92,11 +93,10 @@ func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
 	if err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	c = silenced(c, opts.quiet) // the client still warns of a token that expires
 
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -223,7 +224,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 			s.call.Notef("the plane reports %s as its new URL; if that URL belongs to your plane, log in with fleet login %s", r.Value, command.Quote(r.Value))
 			return
 		}
-		if err := s.plane.Follow(ctx, operator.DirsOf(s.call.Getenv), r.Value); err != nil {
+		if err := s.plane.Follow(ctx, factory.Of(s.call).Dirs, r.Value); err != nil {
 			s.call.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
 			return
 		}

@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func uRLCommand() *command.Command {
@@ -44,11 +44,10 @@ func runURL(ctx context.Context, c *command.Call, opts signedOptions) error {
 	if err != nil {
 		return err
 	}
-	plane, client, err := operator.Connect(c)
+	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)

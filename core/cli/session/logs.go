@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire/logtext"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -136,11 +137,10 @@ func logsAtPlane(ctx context.Context, c *command.Call, opts logsOptions) error {
 	if err != nil {
 		return err
 	}
-	plane, err := ask.Connect(c)
+	_, plane, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer plane.Close()
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(plane))
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -173,7 +174,7 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 					req.Env[name] = value
 				}
 			}
-		case operator.GlobalsOf(c).Verbose && !withholdsSSHAgent(option):
+		case cmdflags.GlobalsOf(c).Verbose && !withholdsSSHAgent(option):
 			c.Notef("ignored: -o %s", option)
 		}
 	}

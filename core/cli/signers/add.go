@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
@@ -162,7 +163,7 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.O
 func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 	file := opts.keyFile
 	if !opts.keyFileSet {
-		p, err := operator.CurrentPlane(c)
+		p, err := factory.Of(c).Plane()
 		if err != nil {
 			return nil, err
 		}

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -78,7 +79,7 @@ func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	if err != nil {
 		return err
 	}
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}
@@ -182,14 +183,13 @@ const peopleWait = 5 * time.Second
 // there are none if the plane does not answer, or if the caller has a token, which may not list people.
 func peopleByKey(ctx context.Context, c *command.Call) map[string]string {
 	names := map[string]string{}
-	if plane, err := operator.CurrentPlane(c); err == nil && plane.Team() != nil {
+	if plane, err := factory.Of(c).Plane(); err == nil && plane.Team() != nil {
 		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
 	}
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return names
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, peopleWait)
 	defer cancel()
 	list, err := client.Persons(ctx)

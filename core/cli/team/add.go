@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -135,7 +136,7 @@ func (opts *addOptions) checkInvite(v *teamdir.View) error {
 
 // changeList writes the next list, unless it would be the same. It returns what the person does next.
 func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) (next string, err error) {
-	editor, err := team.Edit(ctx, teamcall.Session(c, p, opts.sync.OrOrder.SignKey))
+	editor, err := team.Edit(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey))
 	if err != nil {
 		return "", err
 	}

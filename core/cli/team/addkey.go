@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -65,7 +65,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if err := addKeyAtPlane(ctx, c, keys[0]); err != nil {
 		return err
 	}
-	if err := team.AddOwnKey(ctx, teamcall.Session(c, p, opts.sync.OrOrder.SignKey), keys[0]); err != nil {
+	if err := team.AddOwnKey(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey), keys[0]); err != nil {
 		return err
 	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
@@ -110,11 +110,10 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, 
 
 // addKeyAtPlane adds a key to the person's account, unless it is there already.
 func addKeyAtPlane(ctx context.Context, c *command.Call, key wire.Signer) error {
-	p, client, err := ask.ConnectPlane(c)
+	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	me, err := client.Person(ctx, p.Person())
 	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
 		return err

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -59,10 +59,10 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 		return nil, err
 	}
 	learnAdmitted(ctx, c, p)
-	if err := team.Save(ctx, teamcall.Session(c, p, opts.sync.OrOrder.SignKey)); err != nil {
+	if err := team.Save(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey)); err != nil {
 		return nil, err
 	}
-	machines, err := operator.DirsOf(c.Getenv).TeamMachines(p.Team())
+	machines, err := factory.Of(c).Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
@@ -138,10 +138,9 @@ func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *ope
 	if !p.Team().Mode().IsUpgraded() || opts.invite != "" && !demote { // the invitation does the rest
 		return nil
 	}
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
-	return team.UpdateAccess(ctx, teamcall.Session(c, p, ""), client, opts.Name, demote)
+	return team.UpdateAccess(ctx, factory.TeamSession(c, p, ""), client, opts.Name, demote)
 }

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -38,7 +39,7 @@ func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	waiting, err := team.UnconfirmedLinks(operator.DirsOf(c.Getenv), p)
+	waiting, err := team.UnconfirmedLinks(factory.Of(c).Dirs, p)
 	if err != nil {
 		return err
 	}
@@ -60,7 +61,7 @@ func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
 	if err := opts.confirm(ctx, c); err != nil {
 		return err
 	}
-	err = p.ChooseTeam(c, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = factory.Of(c).ChooseTeam(p, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}

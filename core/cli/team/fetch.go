@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
@@ -29,7 +29,7 @@ func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey stri
 	if len(f.lists) == 0 {
 		return ctx.Err()
 	}
-	editor, err := team.OpenEditor(ctx, teamcall.Session(e.Call, p, signKey))
+	editor, err := team.OpenEditor(ctx, factory.TeamSession(e.Call, p, signKey))
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (f *fetch) keepNewLists(text []byte, err error) error {
 }
 
 func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
-	client := team.BuiltInDepot(f.env.Call.Getenv, f.plane.Team())
+	client := team.BuiltInDepot(factory.Of(f.env.Call).DepotClient, f.plane.Team())
 	if client == nil {
 		return nil
 	}
@@ -78,7 +78,7 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 	if err != nil || !f.lacks(teamlist.Digest(state.List)) {
 		return err
 	}
-	key := teamcall.Session(f.env.Call, f.plane, signKey).Key
+	key := factory.TeamSession(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
 	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
 }

@@ -11,9 +11,10 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -26,9 +27,10 @@ type forgetOptions struct {
 func forgetCommand() *command.Command {
 	opts := new(forgetOptions)
 	return command.WithDone(&command.Command{
-		Name:    "forget",
-		Args:    "[DIR]",
-		Summary: "stop using a team on this computer",
+		Name:       "forget",
+		Standalone: true,
+		Args:       "[DIR]",
+		Summary:    "stop using a team on this computer",
 		Help: `fleet removes the links, pins and addresses that came from the team, and forgets which list of
 members it has accepted. The directory and the machines do not change. To use the team again, you
 confirm it again. A computer that has joined with fleet login loses its copy of the directory, and
@@ -56,24 +58,24 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	globals := operator.GlobalsOf(c)
+	globals := cmdflags.GlobalsOf(c)
 	dir, err := forgottenDir(c, cmp.Or(c.Arg(0), globals.Team))
 	if err != nil {
 		return err
 	}
-	v, err := operator.DirsOf(c.Getenv).TeamAt(dir)
+	v, err := factory.Of(c).Dirs.TeamAt(dir)
 	if err != nil {
 		return err
 	}
-	planes, err := operator.DirsOf(c.Getenv).PlanesOfTeam(dir, v)
+	planes, err := factory.Of(c).Dirs.PlanesOfTeam(dir, v)
 	if err != nil {
 		return err
 	}
 	if v == nil && len(planes) == 0 {
 		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
 	}
-	if team.Unstored(operator.DirsOf(c.Getenv), v) > 0 && !opts.discard && !opts.keepMachines {
-		return fault.New(fault.Refused, teamcall.CodeUnstored, "this computer has changes that the depot does not have yet").
+	if team.Unstored(factory.Of(c).Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
+		return fault.New(fault.Refused, factory.CodeUnstored, "this computer has changes that the depot does not have yet").
 			WithSteps(
 				remedy.Fix("to store them", "team", "status"),
 				remedy.Remove("or drop them with --discard").Destroying("the changes that only this computer has"),
@@ -85,7 +87,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 		}
 	}
 	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
-		if err := operator.DirsOf(c.Getenv).KeepDepot(v.Settings.Depot.Place()); err != nil {
+		if err := factory.Of(c).Dirs.KeepDepot(v.Settings.Depot.Place()); err != nil {
 			return err
 		}
 	}
@@ -102,7 +104,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	if v == nil {
 		return nil
 	}
-	state, err := operator.DirsOf(c.Getenv).TeamState(v.List.Team)
+	state, err := factory.Of(c).Dirs.TeamState(v.List.Team)
 	if err != nil {
 		return err
 	}
@@ -111,7 +113,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 
 // goBack gives the planes the machines that the team had at a time, and returns the view of that time.
 func goBack(ctx context.Context, c *command.Call, v *teamdir.View, planes []*operator.Plane, to time.Time) (*teamdir.View, error) {
-	earlier, err := team.StateAt(operator.DirsOf(c.Getenv), v, to)
+	earlier, err := team.StateAt(factory.Of(c).Dirs, v, to)
 	if err != nil {
 		return nil, err
 	}
@@ -126,10 +128,10 @@ func goBack(ctx context.Context, c *command.Call, v *teamdir.View, planes []*ope
 // forgottenDir returns the directory that the person has typed, or else that of the current plane's team.
 func forgottenDir(c *command.Call, typed string) (string, error) {
 	if typed != "" {
-		return operator.TeamDir(c, typed)
+		return cmdflags.TeamDir(c, typed)
 	}
 	var choice operator.TeamChoice
-	p, err := operator.DirsOf(c.Getenv).OpenPlane(operator.GlobalsOf(c).Plane)
+	p, err := factory.Of(c).Dirs.OpenPlane(cmdflags.GlobalsOf(c).Plane)
 	if err == nil {
 		choice, err = p.TeamChoice()
 	}

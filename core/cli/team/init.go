@@ -4,8 +4,9 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -20,9 +21,10 @@ type initOptions struct {
 func initCommand() *command.Command {
 	opts := new(initOptions)
 	return &command.Command{
-		Name:    "init",
-		Args:    "DIR",
-		Summary: "start a team, with you as its administrator",
+		Name:       "init",
+		Standalone: true,
+		Args:       "DIR",
+		Summary:    "start a team, with you as its administrator",
 		Help: `fleet writes your plane, your depot and the machines that this computer knows into DIR, and uses
 DIR from then on. A built-in depot brings the directory to your colleagues. With a bucket or without
 a depot, you share it through git. Add your colleagues with fleet team add.`,
@@ -35,15 +37,16 @@ a depot, you share it through git. Add your colleagues with fleet team add.`,
 }
 
 func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
-	dir, err := operator.TeamDir(c, opts.dir)
+	dir, err := cmdflags.TeamDir(c, opts.dir)
 	if err != nil {
 		return err
 	}
-	p, err := operator.PlaneWithoutTeam(c)
+	f := factory.Of(c)
+	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
 		return err
 	}
-	session := teamcall.Session(c, p, opts.signKey)
+	session := factory.TeamSession(c, p, opts.signKey)
 	session.PrefersGit = opts.git
 	if err := team.Start(ctx, session, dir); err != nil {
 		return err

@@ -11,10 +11,9 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // invitationFile is the file of --invite.
@@ -41,12 +40,11 @@ func checkInvitePath(path string) error {
 
 // writeWithAccess first lets the member into the plane.
 func (f *invitationFile) writeWithAccess(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
-	atPlane, err := team.GiveAccess(ctx, teamcall.Session(c, p, ""), client, f.member)
+	atPlane, err := team.GiveAccess(ctx, factory.TeamSession(c, p, ""), client, f.member)
 	if err != nil {
 		return err
 	}
@@ -59,7 +57,7 @@ func (f *invitationFile) write(ctx context.Context, c *command.Call, p *operator
 	for _, key := range f.keys {
 		fingerprints = append(fingerprints, key.Fingerprint)
 	}
-	if f.content, err = team.Invite(ctx, teamcall.Session(c, p, f.signKey), f.member, fingerprints); err != nil {
+	if f.content, err = team.Invite(ctx, factory.TeamSession(c, p, f.signKey), f.member, fingerprints); err != nil {
 		return err
 	}
 	if err := storeOrGoOn(ctx, c, p); err != nil {
@@ -73,7 +71,7 @@ func (f *invitationFile) write(ctx context.Context, c *command.Call, p *operator
 // explain says how the file is used.
 func (f *invitationFile) explain(c *command.Call) {
 	name := command.Quote(filepath.Base(f.path))
-	variables := operator.InviteVariable + "=" + name + " FLEET_SIGN_KEY=KEY"
+	variables := factory.InviteVariable + "=" + name + " FLEET_SIGN_KEY=KEY"
 	switch {
 	case c.WantsJSON():
 		return
@@ -94,7 +92,7 @@ func (f *invitationFile) explain(c *command.Call) {
 // storeOrGoOn uploads a change before the steps that depend on it. An unreachable depot is not an error, but a conflict
 // is.
 func storeOrGoOn(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	if err := teamcall.Store(ctx, c, p); fault.CodeOf(err) != teamcall.CodeUnstored {
+	if err := factory.Of(c).Store(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
 		return err
 	}
 	return nil

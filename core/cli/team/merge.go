@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -53,7 +54,7 @@ func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *syncOption
 		}
 		return c.Agree(ctx, opts.Yes, "Join the sides into this list (yes/no)? ")
 	}
-	merged, err := team.Merge(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), agree)
+	merged, err := team.Merge(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), agree)
 	if err != nil {
 		return err
 	}

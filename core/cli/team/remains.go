@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // printRemains names every machine, because a list with gaps would make a person stop too early.
@@ -65,10 +65,9 @@ func findRemains(ctx context.Context, c *command.Call, p *operator.Plane) (r tea
 	if !team.CanRemain(p.Team()) {
 		return r, nil
 	}
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err == nil {
-		defer client.Close()
-		r, err = team.ReportedRemains(ctx, teamcall.Session(c, p, ""), client)
+		r, err = team.ReportedRemains(ctx, factory.TeamSession(c, p, ""), client)
 	}
 	switch {
 	case len(p.Team().List.Former) == 0:
@@ -76,6 +75,6 @@ func findRemains(ctx context.Context, c *command.Call, p *operator.Plane) (r tea
 	case err != nil:
 		return team.Remains{}, err
 	}
-	r.FormerKeys = team.WithDepot(ctx, teamcall.Session(c, p, ""), r.FormerKeys)
+	r.FormerKeys = team.WithDepot(ctx, factory.TeamSession(c, p, ""), r.FormerKeys)
 	return r, nil
 }

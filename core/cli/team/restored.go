@@ -9,7 +9,6 @@ import (
 
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -18,8 +17,8 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -81,7 +80,7 @@ func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
 
 func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	at := r.invited.Servers
-	r.depot.Client = depot.NewClient(at.Depot, at.DepotPin, depot.Route{Proxy: proxy.FromEnv(r.call.Getenv)})
+	r.depot.Client = factory.Of(r.call).DepotClient(depot.Location{URL: at.Depot, Pin: at.DepotPin})
 	defer r.depot.Close()
 	if err := r.refillDepot(ctx); err != nil {
 		return err
@@ -113,7 +112,8 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	if r.invited, err = login.Invitation(r.call); err != nil {
 		return err
 	}
-	p, err := operator.PlaneWithoutTeam(r.call)
+	f := factory.Of(r.call)
+	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Fix("the invitation of a restore needs a computer that has used the team")).AddSteps(remedy.FromText(wire.RestoredHint)...)
 	}
@@ -138,7 +138,7 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 }
 
 func (r *restoredServer) session() team.Session {
-	return teamcall.Session(r.call, r.plane, r.opts.OrOrder.SignKey)
+	return factory.TeamSession(r.call, r.plane, r.opts.OrOrder.SignKey)
 }
 
 // usesDepot reports whether the restored depot is the team's.
@@ -150,7 +150,7 @@ func (r *restoredServer) usesDepot() bool {
 // refillDepot also fetches what the backup has and this computer lacks.
 func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	state, claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
-	operator.FetchTeam(r.call)
+	factory.Of(r.call).FetchTeam()
 	r.plane, err = teamcall.Plane(r.call)
 	if fault.CodeOf(err) == "no_team" {
 		return fault.Of(err).WithSteps(remedy.FromText(wire.RestoredHint)...)
@@ -190,11 +190,10 @@ func (r *restoredServer) logIn(ctx context.Context) (err error) {
 
 func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) error {
 	c := r.call
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	r.witnesses, err = team.AskWitnesses(ctx, r.session(), client, state)
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -101,7 +102,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	wasConfined := isConfined(p.Team(), opts.Name)
 	entries, _ := p.TeamEntries() // nothing may hold up a removal, and fleet names the labels that still differ
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
-	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
+	if err := opts.RemoveFromList(ctx, factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
 		return opts.explainRefusedSince(err)
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)

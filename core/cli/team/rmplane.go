@@ -13,21 +13,19 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // removeAtPlane locks the person, or removes the keys and all that they added. With a whole member, it also ends a job's token,
 // and a person's invitation and unused admissions.
 func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	client, err := ask.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	persons, err := client.Persons(ctx)
 	if err != nil {
 		return err
@@ -151,14 +149,13 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	text := *c
 	text.JSON = false
 	text.JSONLines = false
-	return team.Save(ctx, teamcall.Session(&text, p, r.Sync.OrOrder.SignKey))
+	return team.Save(ctx, factory.TeamSession(&text, p, r.Sync.OrOrder.SignKey))
 }
 
 // restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
 func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, before []operator.TeamEntry) {
-	client, connectErr := ask.Connect(c)
+	_, client, connectErr := factory.Of(c).Connect()
 	if connectErr == nil {
-		defer client.Close()
 	}
 	for _, was := range before {
 		entry, err := p.TeamEntry(was.ID)

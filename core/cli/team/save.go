@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -61,7 +62,7 @@ func (opts *saveOptions) run(ctx context.Context, c *command.Call) error {
 
 func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	if opts.all {
-		if err := team.Restore(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
+		if err := team.Restore(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 			return err
 		}
 		if err := team.NoteEverything(p); err != nil {
@@ -69,20 +70,20 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 		}
 	}
 	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c) }
-	if err := team.RepeatRemovals(ctx, teamcall.Session(c, p, opts.signKey), confirm); err != nil {
+	if err := team.RepeatRemovals(ctx, factory.TeamSession(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
 	learnAdmitted(ctx, c, p)
-	if err := team.Save(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
+	if err := team.Save(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	if err := team.AddComputer(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
+	if err := team.AddComputer(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	if err := team.ShareKey(ctx, teamcall.Session(c, p, ""), opts.all); err != nil || !opts.all {
+	if err := team.ShareKey(ctx, factory.TeamSession(c, p, ""), opts.all); err != nil || !opts.all {
 		return err
 	}
-	return team.ExchangeAll(ctx, teamcall.Session(c, p, opts.signKey))
+	return team.ExchangeAll(ctx, factory.TeamSession(c, p, opts.signKey))
 }
 
 func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (bool, error) {
@@ -102,12 +103,11 @@ func learnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
 	if len(ids) == 0 {
 		return
 	}
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		c.Notef("fleet: cannot ask for the addresses of admitted machines: %s", fault.Of(err).Msg)
 		return
 	}
-	defer client.Close()
 	opener := batch.NewFinder(p, client, ordering.Printer(c))
 	for _, id := range ids {
 		if err := opener.OpenAdmitted(ctx, id); err != nil {

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -67,9 +68,9 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 		doc.Pin = v.Chain.Pin
 		doc.Fork = v.Chain.Sides
 		doc.InDepot = v.Mode().InDepot()
-		doc.Unstored = team.Unstored(operator.DirsOf(c.Getenv), v)
+		doc.Unstored = team.Unstored(factory.Of(c).Dirs, v)
 	}
-	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
+	machines, err := factory.Of(c).Dirs.TeamMachines(v)
 	if err != nil {
 		return doc, err
 	}
@@ -84,7 +85,7 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 		return doc, err
 	}
 	doc.Unsaved = len(unsaved)
-	waiting, err := team.UnconfirmedLinks(operator.DirsOf(c.Getenv), p)
+	waiting, err := team.UnconfirmedLinks(factory.Of(c).Dirs, p)
 	for _, m := range waiting {
 		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
 	}

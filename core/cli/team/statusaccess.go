@@ -11,20 +11,20 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )
 
 // listAccess compares the list with the plane. Without the plane's answers, it has only the list.
 func listAccess(ctx context.Context, c *command.Call, p *operator.Plane) ([]team.Access, error) {
-	machines, err := operator.DirsOf(c.Getenv).TeamMachines(p.Team())
+	machines, err := factory.Of(c).Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
 	var registers team.Registers
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err == nil {
-		defer client.Close()
 		registers, err = team.ReadRegisters(ctx, client, machines)
 	}
 	if err != nil && fault.CodeOf(err) != wire.CodeForbidden && !c.WantsJSON() {

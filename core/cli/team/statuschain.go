@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -35,7 +36,7 @@ func printChain(c *command.Call, v *teamdir.View) {
 	if v.Chain.Withheld {
 		c.Stdout.Printf("Until then, this computer gives out no list, and only machines that have its list run its orders.\n")
 	}
-	if advice := operator.DirsOf(c.Getenv).TeamKeyAdvice(v); advice != "" {
+	if advice := factory.Of(c).Dirs.TeamKeyAdvice(v); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
 		return
 	}

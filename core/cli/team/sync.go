@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -77,7 +78,7 @@ func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions
 		return err
 	}
 	if len(keep) > 0 && !machines.DryRun {
-		if err := team.Keep(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), keep); err != nil {
+		if err := team.Keep(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), keep); err != nil {
 			return err
 		}
 	}

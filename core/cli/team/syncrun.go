@@ -23,11 +23,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -134,11 +134,11 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 
 // sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
 func (s *syncRun) sendToDepot(ctx context.Context) error {
-	client := team.BuiltInDepot(s.call.Getenv, s.plane.Team())
+	client := team.BuiltInDepot(factory.Of(s.call).DepotClient, s.plane.Team())
 	if client == nil {
 		return nil
 	}
-	key := teamcall.Session(s.call, s.plane, s.opts.OrOrder.SignKey).Key
+	key := factory.TeamSession(s.call, s.plane, s.opts.OrOrder.SignKey).Key
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
@@ -172,8 +172,8 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	switch {
 	case state.List == string(s.InForce.Head.Digest):
 		return false, nil
-	case team.IsUnstoredList(operator.DirsOf(s.call.Getenv), s.InForce.Head): // the command ends by saying what still waits
-		return err == nil && fault.CodeOf(teamcall.StoreAgain(ctx, s.call, s.plane)) == teamcall.CodeUnstored, nil
+	case team.IsUnstoredList(factory.Of(s.call).Dirs, s.InForce.Head): // the command ends by saying what still waits
+		return err == nil && fault.CodeOf(factory.Of(s.call).StoreAgain(ctx, s.plane)) == factory.CodeUnstored, nil
 	case err != nil:
 		return false, err
 	}

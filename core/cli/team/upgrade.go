@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -41,7 +42,7 @@ func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOpti
 	agree := func() error {
 		return c.Agree(ctx, opts.Yes, "Take these over, and make every colleague update fleet (yes/no)? ")
 	}
-	session := teamcall.Session(c, p, opts.OrOrder.SignKey)
+	session := factory.TeamSession(c, p, opts.OrOrder.SignKey)
 	session.PrefersGit = git
 	if err := team.Upgrade(ctx, session, agree); err != nil {
 		return err

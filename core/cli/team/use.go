@@ -10,10 +10,11 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -26,9 +27,10 @@ type useOptions struct {
 func useCommand() *command.Command {
 	opts := new(useOptions)
 	return &command.Command{
-		Name:    "use",
-		Args:    "DIR",
-		Summary: "work with the machines of the team in DIR",
+		Name:       "use",
+		Standalone: true,
+		Args:       "DIR",
+		Summary:    "work with the machines of the team in DIR",
 		Help: `This is for a team that uses git. Otherwise, fleet login --invite-file does all of it.
 
 A computer confirms a team once, by the pin of a recent list. An invitation from fleet team add has
@@ -55,7 +57,7 @@ A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_PIN.`,
 }
 
 func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
-	dir, err := operator.TeamDir(c, opts.dir)
+	dir, err := cmdflags.TeamDir(c, opts.dir)
 	if err != nil {
 		return err
 	}
@@ -73,13 +75,13 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	operator.NoteTeamProblems(c, v)
+	factory.NoteTeamProblems(c, v)
 	p, err := opts.openPlane(ctx, c, v)
 	if err != nil {
 		return err
 	}
-	earlier := team.EarlierChoice(operator.DirsOf(c.Getenv), v)
-	err = p.ChooseTeam(c, v, func(choice *operator.TeamChoice) {
+	earlier := team.EarlierChoice(factory.Of(c).Dirs, v)
+	err = factory.Of(c).ChooseTeam(p, v, func(choice *operator.TeamChoice) {
 		if choice.Team == "" { // the plane may have moved
 			choice.SSHArgs = earlier.SSHArgs
 			choice.Allowed = earlier.Allowed
@@ -92,13 +94,16 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := operator.DirsOf(c.Getenv).SetDefaultPlane(p.URL()); err != nil {
+	if err := factory.Of(c).Dirs.SetDefaultPlane(p.URL()); err != nil {
 		return err
 	}
 	if !invited.Key.Empty() {
-		if err := team.Redeem(ctx, teamcall.Session(c, p, ""), invited); err != nil {
+		if err := team.Redeem(ctx, factory.TeamSession(c, p, ""), invited); err != nil {
 			return err
 		}
+	} else if p.FollowsDepot() {
+		factory.Of(c).Fetch(p)
+		v = p.Team()
 	}
 	next := ""
 	switch _, key := v.Holder(p.Key()); {
@@ -106,10 +111,10 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	case key == nil:
 		next = "Your key " + p.Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
 	case !key.Limited && !v.Behind && !v.WithholdsList():
-		if err := team.AddComputer(ctx, teamcall.Session(c, p, "")); err != nil {
+		if err := team.AddComputer(ctx, factory.TeamSession(c, p, "")); err != nil {
 			return err
 		}
-		next = operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team())
+		next = factory.Of(c).Dirs.TeamKeyAdvice(p.Team())
 	}
 	return printTeam(c, p, next)
 }
@@ -136,15 +141,19 @@ func (opts *useOptions) chooseLoginKey(c *command.Call, v *teamdir.View) {
 
 // openPlane returns the team's plane. It logs the person in, unless there is a session or a token.
 func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamdir.View) (*operator.Plane, error) {
-	globals := operator.GlobalsOf(c)
-	p, err := operator.OpenTeamPlane(c, globals, v)
+	f := factory.Of(c)
+	selection, err := f.Selection().OrTeam(f.Dirs, v)
 	if err != nil {
 		return nil, err
 	}
-	if err := team.CheckOneTeam(operator.DirsOf(c.Getenv), p, v.Dir, v.List.Team); err != nil {
+	p, err := selection.Open(ctx, f.Dirs)
+	if err != nil {
 		return nil, err
 	}
-	if globals.TokenFile != "" {
+	if err := team.CheckOneTeam(factory.Of(c).Dirs, p, v.Dir, v.List.Team); err != nil {
+		return nil, err
+	}
+	if f.Identity.HasToken() {
 		return p, nil
 	}
 	if p.URL() == v.Settings.Plane && !p.HasPin(v.Settings.Pin) { // the plane has a new root
@@ -157,7 +166,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {
 		return nil, err
 	}
-	return operator.DirsOf(c.Getenv).OpenPlane(p.URL())
+	return factory.Of(c).Dirs.OpenPlane(p.URL())
 }
 
 // hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.

@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -17,7 +18,7 @@ import (
 // confirmTeam reads a directory, and has the person confirm its team if it is new to this computer. "invited" is the pin in the
 // person's invitation, or "".
 func confirmTeam(ctx context.Context, c *command.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
-	g := operator.GlobalsOf(c)
+	g := cmdflags.GlobalsOf(c)
 	admin := strings.TrimSuffix(g.TeamAdmin, "=")
 	if admin != "" {
 		if err := hostkey.CheckFingerprint(admin); err != nil {
@@ -32,15 +33,15 @@ func confirmTeam(ctx context.Context, c *command.Call, dir string, invited teaml
 	if err != nil {
 		return nil, err
 	}
-	if err := team.CheckOneTeam(operator.DirsOf(c.Getenv), nil, dir, origin.Team); err != nil {
+	if err := team.CheckOneTeam(factory.Of(c).Dirs, nil, dir, origin.Team); err != nil {
 		return nil, err
 	}
-	accepted, err := team.Accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, pin)
+	accepted, err := team.Accept(ctx, factory.Of(c).Dirs, origin.Team, dir, pin)
 	if fault.CodeOf(err) == team.CodeUnconfirmed && c.Interactive() && !c.WantsJSON() {
 		if err := askAboutAdmin(ctx, c, origin); err != nil {
 			return nil, err
 		}
-		accepted, err = team.Accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
+		accepted, err = team.Accept(ctx, factory.Of(c).Dirs, origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
 	}
 	if err != nil {
 		return nil, err

@@ -10,9 +10,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type removeOptions struct {
@@ -62,7 +61,7 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 
 // removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
 func removePin(ctx context.Context, e *env.Env, place hostkey.Server) error {
-	p, planeErr := operator.KnownPlane(e.Call) // this also brings the team's pins up to date
+	p, planeErr := factory.Of(e.Call).Plane() // this also brings the team's pins up to date
 	own, ownErr := e.Pins.OwnPins(place)
 	shared, sharedErr := e.Pins.TeamPins(place)
 	if err := cmp.Or(ownErr, sharedErr); err != nil {
@@ -81,7 +80,7 @@ func removePin(ctx context.Context, e *env.Env, place hostkey.Server) error {
 		if err := p.NoteForTeam(pinChange(place)); err != nil {
 			return err
 		}
-		if err := team.Save(ctx, teamcall.Session(e.Call, p, "")); err != nil {
+		if err := team.Save(ctx, factory.TeamSession(e.Call, p, "")); err != nil {
 			return err
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type trustOptions struct {
@@ -74,7 +74,7 @@ type trustDoc struct {
 }
 
 // placeOf returns the lookup key for a destination's pinned host key.
-func placeOf(ctx context.Context, e *env.Env, h operator.HostArgument) (hostkey.Server, error) {
+func placeOf(ctx context.Context, e *env.Env, h factory.HostArgument) (hostkey.Server, error) {
 	chain, err := e.Resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return hostkey.Server{}, err
@@ -83,7 +83,7 @@ func placeOf(ctx context.Context, e *env.Env, h operator.HostArgument) (hostkey.
 	return places[len(places)-1], nil
 }
 
-func trustHost(ctx context.Context, e *env.Env, h operator.HostArgument, by ssh.Confirmation) error {
+func trustHost(ctx context.Context, e *env.Env, h factory.HostArgument, by ssh.Confirmation) error {
 	connector := e.Connector()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
 		connector.Ask = env.AskHostKey(e.Call)
@@ -122,7 +122,7 @@ func trustHost(ctx context.Context, e *env.Env, h operator.HostArgument, by ssh.
 }
 
 func trusted(e *env.Env, peer *ssh.Peer, what string) error {
-	if err := teamcall.Note(e.Call, pinChange(peer.Place)); err != nil {
+	if err := factory.Of(e.Call).NoteForTeam(pinChange(peer.Place)); err != nil {
 		return err
 	}
 	if e.Call.WantsJSON() {

@@ -32,11 +32,12 @@ type Agents interface {
 // concurrent use.
 type Client struct {
 	*Finder
-	Key    Key
-	Depot  *operator.Depot // nil if the person has not chosen one
-	Dirs   operator.Dirs   // remembers how a bucket takes uploads
-	Route  depot.Route     // leads to the depot for meetings
-	Agents Agents          // fetches missing addresses
+	Key   Key
+	Depot *operator.Depot // nil if the person has not chosen one
+	Dirs  operator.Dirs   // remembers how a bucket takes uploads
+	// DepotClient returns the client of the depot for meetings.
+	DepotClient func(depot.Location) *depot.Client
+	Agents      Agents // fetches missing addresses
 	// WarnsOfKey is set for a job, where no person notices that the key's time runs out. The warning clears it.
 	WarnsOfKey bool
 	// Urgent is set by a command that must work on a full depot: see depot.Need.

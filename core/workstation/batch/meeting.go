@@ -89,7 +89,7 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 		return nil, err
 	}
 	until := time.Now().Add(wire.MeetingLife).UTC().Truncate(time.Second)
-	room, err := ReserveMeetings(ctx, c.Progress, builtIn, c.Route, c.Key, until)
+	room, err := ReserveMeetings(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
 	if err != nil {
 		return nil, err
 	}
@@ -105,13 +105,11 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 }
 
 // ReserveMeetings makes room for meetings in a built-in depot.
-func ReserveMeetings(ctx context.Context, progress Printer, builtIn depot.Location, route depot.Route, key Key, until time.Time) (depot.MeetingRoom, error) {
+func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.MeetingRoom, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
 		return depot.MeetingRoom{}, err
 	}
-	client := depot.NewClient(builtIn.URL, builtIn.Pin, route)
-	defer client.Close()
 	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
 	if errors.Is(err, depot.ErrNoMeetings) {
 		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask its operator to install the new depotd, and to run systemctl restart depotd"))

@@ -4,8 +4,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/install/compose"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Artifacts returns the source of the artifacts for all machines of the command.
@@ -20,7 +20,7 @@ func (e *Env) Artifacts() (*compose.Composer, error) {
 
 // artifactKey returns the key that signs an artifact with plugins.
 func (e *Env) artifactKey() (ssh.Signer, func(), error) {
-	plane, _ := operator.CurrentPlane(e.Call) // a person who is not logged in can install too
+	plane, _ := factory.Of(e.Call).Plane() // a person who is not logged in can install too
 	key, release, err := keyring.Login(e.Call, "--sign-key", e.SignKey, plane)
 	if err == nil && keyring.NeedsTouch(key) {
 		e.Call.Notef("touch your security key %s to sign the agent with its plugins", ssh.FingerprintSHA256(key.PublicKey()))

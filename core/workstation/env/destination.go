@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // Destination holds the flags that say how to reach a HOST, and how its host key is confirmed.
@@ -23,7 +24,7 @@ type Destination struct {
 func (d *Destination) Flags() command.Flags { return d.SSHFlags().With(d.ConfirmFlags()...) }
 
 // SSHFlags returns the flags that ssh has too.
-func (d *Destination) SSHFlags() command.Flags { return operator.SSHFlags(&d.Ssh) }
+func (d *Destination) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.Ssh) }
 
 // ConfirmFlags returns the flags that confirm host keys without a prompt.
 func (d *Destination) ConfirmFlags() command.Flags {
@@ -42,7 +43,7 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 			return err
 		}
 	}
-	portGiven := c.FirstGiven(command.Flags{operator.PortFlag(&d.Ssh.Port)}) != ""
+	portGiven := c.FirstGiven(command.Flags{cmdflags.PortFlag(&d.Ssh.Port)}) != ""
 	if portGiven && (d.Ssh.Port < 1 || d.Ssh.Port > 65535) {
 		return fault.Usagef("-p must be a port from 1 to 65535, not %d", d.Ssh.Port)
 	}
@@ -56,8 +57,8 @@ func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
 }
 
 // Find interprets a HOST argument, which can be the name of a machine.
-func (d *Destination) Find(ctx context.Context, c *command.Call, word string) (operator.HostArgument, error) {
-	return operator.FindHost(ctx, c, word, d.Ssh.Absolute())
+func (d *Destination) Find(ctx context.Context, c *command.Call, word string) (factory.HostArgument, error) {
+	return factory.FindHost(ctx, c, word, d.Ssh.Absolute())
 }
 
 // ScopeFlag returns --scope.

@@ -26,6 +26,8 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -56,13 +58,13 @@ func With(b Build, run func(context.Context, *Env, *command.Call) error) func(co
 		}
 		defer e.Close()
 		err = run(ctx, e, c)
-		return operator.ExplainHost(c, strings.TrimSpace(c.Arg(0)), err)
+		return factory.ExplainHost(c, strings.TrimSpace(c.Arg(0)), err)
 	}
 }
 
 // New returns the Env of a command. The caller must close it.
 func New(b Build, c *command.Call) (*Env, error) {
-	e := &Env{build: b, Call: c, Dirs: operator.DirsOf(c.Getenv), Resolver: operator.SSHResolver(c.Getenv)}
+	e := &Env{build: b, Call: c, Dirs: factory.Of(c).Dirs, Resolver: operator.SSHResolver(c.Getenv)}
 	var err error
 	if e.stateDir, err = e.Dirs.State(); err != nil {
 		return nil, err
@@ -77,7 +79,7 @@ func New(b Build, c *command.Call) (*Env, error) {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
 	log := hclog.NewNullLogger()
-	if operator.GlobalsOf(c).Verbose {
+	if cmdflags.GlobalsOf(c).Verbose {
 		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
 	}
 	e.Catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
@@ -103,7 +105,7 @@ func (e *Env) serviceManager(ctx context.Context, name string) (register.Manager
 }
 
 // Notef prints a message only if -v is set.
-func (e *Env) Notef(format string, args ...any) { operator.Verbosef(e.Call, format, args...) }
+func (e *Env) Notef(format string, args ...any) { cmdflags.Verbosef(e.Call, format, args...) }
 
 // Signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the person
 // added.
@@ -221,9 +223,6 @@ func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return d.token, nil
 }
 
-// Plane returns the selected plane and an authenticated client for it.
-func (e *Env) Plane() (*operator.Plane, *planeclient.Client, error) { return operator.Connect(e.Call) }
-
 // Build holds the values that the linker sets in this program.
 type Build struct {
 	Version string
@@ -234,7 +233,7 @@ type Build struct {
 
 // LinkInstaller returns an installer that runs commands of agentd over the links of the selected plane. It needs no login.
 func (e *Env) LinkInstaller() (*install.Env, error) {
-	p, err := operator.CurrentPlane(e.Call)
+	p, err := factory.Of(e.Call).Plane()
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/cmdflags"
 )
 
 // progress prints one line for each step on standard error. On a terminal, the last line also shows a progress
@@ -41,7 +41,7 @@ const patience = 200 * time.Millisecond
 const maxText = 72
 
 func newProgress(c *command.Call) *progress {
-	return &progress{w: c.Stderr.Plain(), quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), operator.GlobalsOf(c).Verbose)}
+	return &progress{w: c.Stderr.Plain(), quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), cmdflags.GlobalsOf(c).Verbose)}
 }
 
 // moves reports whether to show an animated progress line. -v disables the line, because verbose messages

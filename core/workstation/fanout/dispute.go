@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -18,7 +19,7 @@ func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client
 	if err != nil || m.Name != word {
 		return m, err
 	}
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return m, err
 	}
@@ -27,7 +28,7 @@ func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client
 
 // checkRecorded is CheckLinkName for a command that does not need the plane.
 func checkRecorded(ctx context.Context, c *command.Call, l operator.Link) error {
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return err
 	}
@@ -35,11 +36,10 @@ func checkRecorded(ctx context.Context, c *command.Call, l operator.Link) error 
 	if dispute == nil {
 		return nil
 	}
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return dispute
 	}
-	defer client.Close()
 	return lookup.CheckLinkName(ctx, p, client, l)
 }
 

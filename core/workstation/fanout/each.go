@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Done is a machine's successful result.
@@ -53,7 +53,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 
 // wouldDo is the Do function for a dry run. It describes the action without connecting.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
-	if s.Spec.Linked && o.Link == nil && !operator.MeetingOptionsOf(o.Call).ViaDepot {
+	if s.Spec.Linked && o.Link == nil && !cmdflags.MeetingOptionsOf(o.Call).ViaDepot {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
 	words := "would " + s.Spec.Does

@@ -30,6 +30,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -142,7 +143,7 @@ var withoutSSH = map[string]string{
 func NoDestination(c *command.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
-	if p, err := operator.KnownPlane(c); err == nil && p.AwaitsConfirmation(m.ID) {
+	if p, err := factory.Of(c).Plane(); err == nil && p.AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.FollowsDepot() {
 		hint = operator.PullHint + "\n" + hint

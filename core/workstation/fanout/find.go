@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -18,7 +19,7 @@ type Find func(ctx context.Context, c *command.Call, word string) (lookup.Machin
 // has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
 func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
-	p, err := operator.PlaneWithLink(c, word)
+	p, err := fetchUnlessLinked(factory.Of(c), word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -34,14 +35,13 @@ func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, 
 	}
 	l, found, several := p.FindLink(word, false)
 	begins := found || several != nil
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		if begins {
 			return lookup.Machine{}, unsure(word, l, several, err)
 		}
 		return lookup.Machine{}, unlinked(word, p, err)
 	}
-	defer client.Close()
 	m, err := lookup.AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
@@ -89,7 +89,7 @@ func ofLink(l operator.Link) lookup.Machine {
 // LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
 func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
-	p, err := operator.PlaneWithLink(c, word)
+	p, err := fetchUnlessLinked(factory.Of(c), word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -100,14 +100,13 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Ma
 	if found && l.Machine == word {
 		return ofLink(l), nil
 	}
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		if found {
 			return lookup.Machine{}, err
 		}
 		return lookup.Machine{}, unlinked(word, p, err)
 	}
-	defer client.Close()
 	m, err := lookup.AtPlane(ctx, client, word, true)
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
@@ -138,4 +137,14 @@ func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
 		out.Link = &l
 	}
 	return out
+}
+
+// fetchUnlessLinked returns the plane. If the machine has no link, it first asks the depot whether a colleague has made one.
+func fetchUnlessLinked(f *factory.Factory, machine string) (*operator.Plane, error) {
+	p, err := f.Plane()
+	if err != nil || !p.Team().Mode().InDepot() || p.HasLink(machine) {
+		return p, err
+	}
+	f.FetchTeam()
+	return f.Plane()
 }

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -235,11 +236,10 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machi
 	if filter == nil {
 		return nil, nil
 	}
-	p, client, err := operator.Connect(c)
+	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
 	filter.Except = "" // withoutExceptions checks them
 	list, leftOut, err := s.places(ctx, p, client, *filter)
 	if err != nil {
@@ -255,7 +255,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machi
 		}
 	}
 	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.HasLink(m.ID) }) {
-		operator.FetchTeam(c) // the planes of one command share their links
+		factory.Of(c).FetchTeam() // the planes of one command share their links
 	}
 	machines, err := lookup.WithLinks(p, list)
 	for i := range machines {

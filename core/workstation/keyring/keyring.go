@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -102,7 +103,7 @@ func (k *keyring) addConfigured() {
 	k.configured = true
 	config, err := operator.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
 	if err != nil {
-		operator.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
+		cmdflags.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
 		return
 	}
 	if config.IdentityAgent != k.call.Getenv("SSH_AUTH_SOCK") {

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -84,7 +85,7 @@ func (k *keyring) choose(flag string, known *operator.Plane) (ssh.Signer, error)
 		return nil, k.noKey(flag)
 	}
 	for _, err := range k.unusable {
-		operator.Verbosef(k.call, "%v", err)
+		cmdflags.Verbosef(k.call, "%v", err)
 	}
 	if len(all) == 1 {
 		return all[0].signer, nil

@@ -27,6 +27,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -49,7 +51,7 @@ func addFlags(commands []*command.Command) {
 		addFlags(cmd.Sub)
 		addFlags(cmd.Verbs)
 		if cmd.Run != nil {
-			cmd.Flags = cmd.Flags.With(new(operator.MeetingOptions).Flags()...)
+			cmd.Flags = cmd.Flags.With(new(cmdflags.MeetingOptions).Flags()...)
 		}
 	}
 }
@@ -69,19 +71,19 @@ type meeter struct {
 
 // wantsMeeting reports whether the command meets a machine, instead of using its link.
 func wantsMeeting(ctx context.Context, c *command.Call, m lookup.Machine) bool {
-	if operator.MeetingOptionsOf(c).ViaDepot {
+	if cmdflags.MeetingOptionsOf(c).ViaDepot {
 		return true
 	}
 	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
 		return false
 	}
-	chosen, err := operator.MeetingDepot(c)
+	chosen, err := factory.Of(c).MeetingDepot()
 	return err != nil || chosen != nil
 }
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
 func (m *meeter) find(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
@@ -108,7 +110,7 @@ func (m *meeter) openClient(c *command.Call) (err error) {
 	if m.client != nil {
 		return nil
 	}
-	if m.client, err = ordering.OpenForMeetings(c, m.links, operator.MeetingOptionsOf(c).SignKey); err != nil {
+	if m.client, err = ordering.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c).SignKey); err != nil {
 		return err
 	}
 	c.AtEnd(func() {
@@ -125,7 +127,7 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machi
 	if !wantsMeeting(ctx, c, machine) {
 		return m.openLink(ctx, c, machine)
 	}
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +223,7 @@ func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chose
 }
 
 func meetingDepot(c *command.Call) (depot.Location, error) {
-	chosen, err := operator.MeetingDepot(c)
+	chosen, err := factory.Of(c).MeetingDepot()
 	switch {
 	case err != nil:
 		return depot.Location{}, err
@@ -291,11 +293,11 @@ func suggestViaDepot(c *command.Call, err error) error {
 	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed {
 		return err
 	}
-	if p, unknown := operator.CurrentPlane(c); unknown == nil && p.HasLimitedKey() { // the usual hint would void the limits
+	if p, unknown := factory.Of(c).Plane(); unknown == nil && p.HasLimitedKey() { // the usual hint would void the limits
 		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
 			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
 	}
-	if chosen, _ := operator.MeetingDepot(c); chosen == nil {
+	if chosen, _ := factory.Of(c).MeetingDepot(); chosen == nil {
 		return err
 	}
 	return f.WithHint("%s", strings.TrimSpace("to meet the machine at the depot, add --via-depot\n"+f.Hint))

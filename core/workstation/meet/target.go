@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -148,11 +149,10 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 // readOrderOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
 func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
-	p, client, err := operator.Connect(t.call)
+	p, client, err := factory.Of(t.call).Connect()
 	if err != nil {
 		return nil
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
 	defer cancel()
 	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
@@ -168,11 +168,10 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		return nil
 	}
 	deadline := time.Now().Add(comeWithin)
-	p, client, unconnected := operator.Connect(t.call)
+	p, client, unconnected := factory.Of(t.call).Connect()
 	var results batch.Results
 	if unconnected == nil {
 		results = batch.NewResults(p, client)
-		defer client.Close()
 	}
 	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
 	for time.Now().Before(deadline) {

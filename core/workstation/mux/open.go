@@ -44,6 +44,8 @@ type Options struct {
 	Stderr  io.Writer
 	Verbose bool         // starts a private fleet-host with --verbose
 	Note    func(string) // receives messages for -v; may be nil
+	// Env has further variables for a private fleet-host.
+	Env []string
 }
 
 // LockOf returns the path of the lock file for a socket. A process holds the lock while it starts a
@@ -220,6 +222,7 @@ func (s *Server) startPrivate(ctx context.Context, o Options) error {
 	cmd := exec.Command(o.Program, args...)
 	cmd.Args[0] = "fleet-host"
 	cmd.Stderr = o.Stderr
+	cmd.Env = append(cmd.Environ(), o.Env...)
 	death, err := cmd.StdinPipe()
 	if err != nil {
 		return err

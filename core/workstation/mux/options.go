@@ -9,7 +9,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/system/place/workstation"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
@@ -19,7 +20,7 @@ func OptionsOf(c *command.Call) (Options, error) {
 	if err != nil {
 		return Options{}, err
 	}
-	d := operator.DirsOf(c.Getenv)
+	d := factory.Of(c).Dirs
 	dir, err := d.Runtime()
 	if err != nil {
 		return Options{}, err
@@ -29,11 +30,16 @@ func OptionsOf(c *command.Call) (Options, error) {
 		return Options{}, err
 	}
 	o := Options{Program: program, Version: c.Version, Socket: workstation.MuxSocket(c.Getenv, dir, program),
-		Private: operator.GlobalsOf(c).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+		Private: cmdflags.GlobalsOf(c).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+	if d.Job != nil { // the shared connections belong to the account's owner
+		o.Private = true
+		o.Env = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
+		o.Socket = filepath.Join(dir, "mux-job.sock") // nothing listens there, so the job cannot stop the owner's mux
+	}
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
 	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
 	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")
-	if operator.GlobalsOf(c).Verbose {
+	if cmdflags.GlobalsOf(c).Verbose {
 		o.Note = func(text string) { c.Notef("%s", text) }
 	}
 	return o, nil

@@ -10,13 +10,13 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/client/proxy"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Files in the state directory. They belong to the computer and not to a plane, because no plane knows of a depot.
@@ -122,22 +122,6 @@ func (d *Depot) Has(ctx context.Context, link string) bool {
 	return err == nil
 }
 
-// DepotUsage returns how full the chosen depot is. It returns nil for a bucket, and if the depot does not say.
-func DepotUsage(ctx context.Context, c *command.Call) *depot.Usage {
-	place, err := DepotPlace(c)
-	if err != nil || place == nil || place.Bucket != "" {
-		return nil
-	}
-	client := depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})
-	defer client.Close()
-	usage, err := depot.BuiltIn{Client: client}.Usage(ctx)
-	if err != nil {
-		Verbosef(c, "cannot tell how full the depot is: %v", err)
-		return nil
-	}
-	return &usage
-}
-
 // Close closes the idle connections. d may be nil.
 func (d *Depot) Close() {
 	if d != nil {
@@ -169,24 +153,31 @@ func DepotFault(err error) error {
 	return err
 }
 
-// DepotAt returns a connection to a depot, which the caller must close. It does not connect yet.
-func DepotAt(c *command.Call, place depot.Location) (*Depot, error) {
-	key, err := DirsOf(c.Getenv).DepotKey()
+// DepotAccess is what a command brings to a depot.
+type DepotAccess struct {
+	Client   *depot.Client // for a built-in depot
+	Team     *teamdir.View // can be nil
+	SignPass func(message []byte) ([]byte, error)
+}
+
+// OpenDepot returns a connection to a depot, which the caller must close. It does not connect yet.
+func OpenDepot(dirs Dirs, place depot.Location, access DepotAccess) (*Depot, error) {
+	key, err := dirs.DepotKey()
 	if err != nil {
 		return nil, err
 	}
-	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, place: place}
-	if p, err := KnownPlane(c); err == nil && p.Team().Mode().HasChain() { // a depot also works without a plane
-		if err := d.addTeam(c, p); err != nil {
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, Key: key, place: place}
+	if access.Team.Mode().HasChain() {
+		if err := d.addTeam(dirs, access.Team, access.SignPass); err != nil {
 			return nil, err
 		}
 	}
 	if place.Bucket == "" {
-		d.client = depot.NewClient(place.URL, place.Pin, d.Route)
+		d.client = access.Client
 		d.Storage = depot.BuiltIn{Client: d.client, Pass: d.pass}
 		return d, nil
 	}
-	bucket, err := s3.Open(place, d.Route, c.Getenv)
+	bucket, err := s3.Open(place, d.Route, dirs.Getenv)
 	if err != nil {
 		return nil, err
 	}
@@ -195,28 +186,5 @@ func DepotAt(c *command.Call, place depot.Location) (*Depot, error) {
 	return d, nil
 }
 
-// DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
-// team's directory yet counts first.
-func DepotPlace(c *command.Call) (*depot.Location, error) {
-	p, err := KnownPlane(c)
-	if err == nil && p.Team() != nil && !p.HasTeamChange(DepotChange) {
-		if s := p.Team().Settings; s != nil && s.Depot != nil {
-			return new(s.Depot.Place()), nil
-		}
-	}
-	return DirsOf(c.Getenv).Depot()
-}
-
+// DepotChange notes that the person has chosen another depot.
 var DepotChange = TeamChange{Kind: ChangeDepot}
-
-// ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
-func ChosenDepot(c *command.Call) (d *Depot) {
-	place, err := DepotPlace(c)
-	if err == nil && place != nil {
-		d, err = DepotAt(c, *place)
-	}
-	if err != nil {
-		c.Notef("fleet: cannot use the depot: %s", err)
-	}
-	return d
-}

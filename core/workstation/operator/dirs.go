@@ -10,11 +10,11 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // Dirs locates fleet's per-user directories. The methods State, Cache and Runtime also create the directory
@@ -22,9 +22,13 @@ import (
 type Dirs struct {
 	Getenv func(string) string
 	UID    int
+	// Job is the invitation of the job that runs the command, or nil. JobErr is set if it cannot be read. State then fails,
+	// so that the job does not act as the account's owner.
+	Job    *invitation.Invitation
+	JobErr error
 }
 
-// DirsOf returns the Dirs for the current user.
+// DirsOf returns the Dirs for the current user. A command uses those of its factory, which know of a job.
 func DirsOf(getenv func(string) string) Dirs { return Dirs{Getenv: getenv, UID: os.Getuid()} }
 
 func (d Dirs) home() string { return d.Getenv("HOME") }
@@ -60,15 +64,14 @@ func (d Dirs) Data() (string, error) {
 
 // State returns the state directory. A job with an invitation has its own.
 func (d Dirs) State() (string, error) {
-	job, err := d.JobInvitation()
-	if err != nil {
-		return "", err
+	if d.JobErr != nil {
+		return "", d.JobErr
 	}
 	state, err := d.accountState()
-	if err != nil || job == nil || isOnlyUsedBy(state, job) {
+	if err != nil || d.Job == nil || isOnlyUsedBy(state, d.Job) {
 		return state, err
 	}
-	return d.private(filepath.Join(state, "jobs", job.Key.Digest().Hex()[:16], "fleet"))
+	return d.private(filepath.Join(state, "jobs", d.Job.Key.Digest().Hex()[:16], "fleet"))
 }
 
 // isOnlyUsedBy reports whether the account's state belongs to this job alone. Release ce7e2f90 keeps a job's state there,
@@ -162,7 +165,7 @@ func (d Dirs) owned(dir string) error {
 	case ok && int(sys.Uid) != d.UID:
 		return fmt.Errorf("%s belongs to uid %d, not to uid %d", dir, sys.Uid, d.UID)
 	case st.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), command.Quote(dir))
+		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), printable.Shell(dir))
 	}
 	return nil
 }

@@ -3,6 +3,8 @@
 // commands. The state consists of the known planes, their login sessions, each machine's SSH destination,
 // and the last audit entry seen. Every file is private and is replaced as a whole.
 //
+// The package must not know the command line. Package factory opens the state for a command.
+//
 // # Files
 //
 // These are below $XDG_STATE_HOME/fleet. They stay valid as long as the plane keeps its URL and its root.

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -250,14 +249,4 @@ func (l Link) UninstallAtHost() []string {
 		args[2] = "ssh://" + l.Host
 	}
 	return args
-}
-
-// HostOf returns the SSH destination of a machine for a hint, or "" if this computer knows none.
-func HostOf(c *command.Call, machine string) string {
-	p, err := KnownPlane(c)
-	if err != nil {
-		return ""
-	}
-	link, _, _ := p.Link(machine)
-	return link.Host
 }

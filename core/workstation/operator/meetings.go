@@ -7,33 +7,11 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
 )
-
-// MeetingOptions holds the flags of a command that can meet machines at a depot.
-type MeetingOptions struct {
-	ViaDepot bool
-	SignKey  string
-}
-
-// Flags returns the flags that MeetingOptionsOf reads.
-func (o *MeetingOptions) Flags() command.Flags {
-	return command.Flags{
-		command.Bool(&o.ViaDepot, "via-depot", "meet the machine at the depot instead of using its link").Env("FLEET_VIA_DEPOT"),
-		command.String(&o.SignKey, "sign-key", "", "ask for a meeting with the SSH key in `FILE` instead of your login key"),
-	}
-}
-
-// MeetingOptionsOf returns the values of the flags. They are zero for a command that cannot meet machines.
-func MeetingOptionsOf(c *command.Call) MeetingOptions {
-	var o MeetingOptions
-	c.Bind(o.Flags())
-	return o
-}
 
 // Meeting is the local record of a meeting that may be open, so that further commands need no order. It contains the key
 // that logs in there, and nowhere else.
@@ -115,16 +93,11 @@ func (d Dirs) KeepMeetingDepot(place *depot.Location) error {
 	return writeJSON(path, place)
 }
 
-// MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else that of KeepMeetingDepot, or else
-// the chosen bucket, or nil.
-func MeetingDepot(c *command.Call) (*depot.Location, error) {
-	place, err := DepotPlace(c)
-	if err != nil || place != nil && place.Bucket == "" {
-		return place, err
-	}
-	path, err := DirsOf(c.Getenv).stateFile(meetingDepotFile)
+// MeetingDepot returns the depot of KeepMeetingDepot, or nil.
+func (d Dirs) MeetingDepot() (*depot.Location, error) {
+	path, err := d.stateFile(meetingDepotFile)
 	if err != nil || !Exists(path) {
-		return place, nil
+		return nil, nil
 	}
 	var beside depot.Location
 	return &beside, durable.ReadJSON(path, &beside)

@@ -3,55 +3,10 @@ package operator
 import (
 	"context"
 	"slices"
-	"sync"
 
-	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 )
-
-// LogIn makes sure that a key which logs in by itself has a session. It does nothing for other keys.
-type LogIn func(c *command.Call, p *Plane) error
-
-// ownLogin remembers that a command has called its LogIn.
-type ownLogin struct {
-	once sync.Once
-	err  error
-}
-
-// ownSession is Session, after the login of a key that logs in by itself.
-func (p *Plane) ownSession(c *command.Call) (secret.Text, error) {
-	state := callStateOf(c)
-	if state.LogIn == nil || p.Team() == nil {
-		return p.sessionOrClock(c.Context())
-	}
-	state.login.once.Do(func() { state.login.err = state.LogIn(c, p) })
-	if state.login.err != nil {
-		return secret.Text{}, state.login.err
-	}
-	return p.sessionOrClock(c.Context())
-}
-
-// sessionOrClock is Session, but names a wrong clock as the cause. Another login would not help then.
-func (p *Plane) sessionOrClock(ctx context.Context) (secret.Text, error) {
-	token, expired := p.Session()
-	if expired == nil || !p.sessionSeemsOver() {
-		return token, expired
-	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Context: ctx})
-	if err != nil {
-		return token, expired
-	}
-	defer client.Close()
-	if wrong := fault.Of(client.WrongClock(ctx)); wrong != nil {
-		wrong.Exit = fault.NeedPerson
-		return token, wrong
-	}
-	return token, expired
-}
 
 // LimitedKeyHint explains why a limited key gets no connection to a machine.
 const LimitedKeyHint = "your key is limited, so it works only with fleet run; to see what it allows: fleet team status"

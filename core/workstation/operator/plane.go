@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -79,7 +79,7 @@ var ErrNoPlane = errors.New("no login is stored on this computer")
 
 // firstLogin returns a hint that explains how to log in to a plane for the first time.
 func firstLogin(url string) string {
-	return "log in with fleet login " + command.Quote(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
+	return "log in with fleet login " + printable.Shell(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
 }
 
 // OpenPlane returns the plane with the given URL. An empty URL selects the plane that the person last logged
@@ -222,7 +222,7 @@ func (p *Plane) SetKeyFile(path string) error {
 // to log in.
 func (p *Plane) Session() (secret.Text, error) {
 	need := func(format string) error {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, p.rec.URL).WithHint("fleet login %s", command.Quote(p.rec.URL))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, p.rec.URL).WithHint("fleet login %s", printable.Shell(p.rec.URL))
 	}
 	b, err := durable.ReadPrivate(p.file("session"), 4096)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -231,14 +231,14 @@ func (p *Plane) Session() (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
 	}
-	if p.sessionSeemsOver() {
+	if p.SessionSeemsOver() {
 		return secret.Text{}, need("the login session at the plane %s has expired")
 	}
 	return secret.Of(string(b)), nil
 }
 
-// sessionSeemsOver reports whether the session has expired by this computer's clock.
-func (p *Plane) sessionSeemsOver() bool {
+// SessionSeemsOver reports whether the session has expired by this computer's clock.
+func (p *Plane) SessionSeemsOver() bool {
 	at, err := time.Parse(time.RFC3339Nano, p.rec.Expires)
 	return err == nil && time.Now().After(at)
 }
@@ -248,7 +248,7 @@ func (p *Plane) sessionSeemsOver() bool {
 func ReadSecret(path string) ([]byte, error) {
 	b, err := durable.ReadSecret(path, 4096)
 	if st, serr := os.Stat(path); errors.Is(err, durable.ErrNotPrivate) && serr == nil && st.Mode().Perm()&0o077 != 0 {
-		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", command.Quote(path))
+		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", printable.Shell(path))
 	}
 	return textfile.Decode(b), err
 }
@@ -359,7 +359,8 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	}); err != nil {
 		return err
 	}
-	n.team.call = p.team.call
+	n.team.view = p.team.view
+	n.team.changed = p.team.changed
 	if err := n.NoteForTeam(TeamChange{Kind: ChangePlane}); err != nil {
 		return err
 	}

@@ -11,9 +11,9 @@ import (
 
 	"github.com/BurntSushi/toml"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -100,12 +100,12 @@ func readSettingsFile(d Dirs, path string) (file, error) {
 // LoadSettings reads the configuration files and returns their values by flag name. A missing
 // file is not an error, but an unknown key is.
 func LoadSettings(d Dirs) (map[string]string, error) {
-	values, _, err := readSettings(d)
+	values, _, err := ReadSettings(d)
 	return values, err
 }
 
-// readSettings is like LoadSettings, and also returns the file that each value comes from.
-func readSettings(d Dirs) (values, from map[string]string, err error) {
+// ReadSettings is like LoadSettings, and also returns the file that each value comes from.
+func ReadSettings(d Dirs) (values, from map[string]string, err error) {
 	values, from = map[string]string{}, map[string]string{}
 	files := d.ConfigFiles()
 	for i := len(files) - 1; i >= 0; i-- {
@@ -149,7 +149,7 @@ func unreadableSettings(d Dirs, path string, err error) error {
 	}
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot read configuration: %w", err)
 	if d.home() != "" && strings.HasPrefix(path, d.home()+"/") {
-		return f.WithHint("if %s was created by a command run with sudo, run: sudo chown -R %d %s", path, d.UID, command.Quote(path))
+		return f.WithHint("if %s was created by a command run with sudo, run: sudo chown -R %d %s", path, d.UID, printable.Shell(path))
 	}
 	return f.WithHint("your account needs read access to %s", path)
 }

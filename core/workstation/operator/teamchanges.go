@@ -64,10 +64,8 @@ func (p *Plane) NoteForTeam(changes ...TeamChange) error {
 			return err
 		}
 	}
-	if call := p.team.call; call != nil {
-		call.mu.Lock()
-		defer call.mu.Unlock()
-		call.changed = p
+	if p.team.view != nil && p.team.changed != nil {
+		p.team.changed.Store(p)
 	}
 	return nil
 }

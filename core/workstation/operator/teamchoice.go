@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
@@ -40,9 +40,9 @@ type TeamChoice struct {
 
 // planeTeam is the part of a Plane that concerns its team.
 type planeTeam struct {
-	view  *teamdir.View // nil if the command uses no team
-	call  *CallState    // nil outside a command
-	state string        // the directory with what this computer has accepted of the team
+	view    *teamdir.View          // nil if the command uses no team
+	changed *atomic.Pointer[Plane] // see Shared; nil outside a command
+	state   string                 // the directory with what this computer has accepted of the team
 
 	mu      sync.Mutex
 	shared  map[string]sharedMachine // nil until it has been read
@@ -65,77 +65,20 @@ func (p *Plane) AwaitsConfirmation(machine string) bool {
 	return slices.Contains(choice.Unconfirmed, machine)
 }
 
-// ChooseTeam changes the person's decisions, and applies the team's machines again.
-func (p *Plane) ChooseTeam(c *command.Call, v *teamdir.View, change func(*TeamChoice)) error {
+// ChangeTeamChoice changes the person's decisions. The next ApplyTeam applies the team's machines again.
+func (p *Plane) ChangeTeamChoice(ctx context.Context, change func(*TeamChoice)) error {
 	var choice TeamChoice
-	err := p.update(c.Context(), teamChoiceFile, &choice, func() error {
+	return p.update(ctx, teamChoiceFile, &choice, func() error {
 		change(&choice)
 		choice.Applied = ""
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	return p.FollowTeam(c, v)
 }
 
-// FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
-func (p *Plane) FollowTeam(c *command.Call, v *teamdir.View) error {
-	call := callStateOf(c)
-	call.mu.Lock()
-	call.views[v.Dir] = v
-	call.mu.Unlock()
-	return p.follow(c, call, v)
-}
-
-func (p *Plane) followChosenTeam(c *command.Call) error {
-	choice, err := p.TeamChoice()
-	if err != nil || choice.Dir == "" {
-		return err
-	}
-	call := callStateOf(c)
-	v, err := call.view(c, GlobalsOf(c), choice.Dir)
-	if err != nil {
-		return err
-	}
-	if err := p.followAndFetch(c, call, v); err != nil {
-		return err
-	}
-	v = p.Team()
-	if s := v.Settings; s != nil && (s.Plane != p.URL() || !p.HasPin(s.Pin)) {
-		call.moved.Do(func() { p.noteMove(c, v) })
-	}
-	return nil
-}
-
-// followAndFetch follows a view, and then what the depot adds to it.
-func (p *Plane) followAndFetch(c *command.Call, call *CallState, v *teamdir.View) error {
-	if err := p.follow(c, call, v); err != nil {
-		return err
-	}
-	call.fetch(p)
-	call.mu.Lock()
-	latest := call.views[v.Dir] // another goroutine may have fetched
-	call.mu.Unlock()
-	if latest == p.Team() {
-		return nil
-	}
-	return p.follow(c, call, latest)
-}
-
-// noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
-func (p *Plane) noteMove(c *command.Call, v *teamdir.View) {
-	urls, _ := p.URLs() // without them, the note may be needless
-	ahead := v.Settings.Plane != p.URL() && slices.Contains(urls.Known, v.Settings.Plane) || p.HasTeamChange(TeamChange{Kind: ChangePlane})
-	if !ahead {
-		c.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
-	}
-}
-
-func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error {
+// ApplyTeam makes v the plane's team, and brings the links and addresses up to date with it.
+func (p *Plane) ApplyTeam(ctx context.Context, d Dirs, v *teamdir.View) error {
 	p.team.view = v
-	p.team.call = call
-	teams, err := DirsOf(c.Getenv).stateFile(TeamsDir)
+	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
 		return err
 	}
@@ -150,11 +93,11 @@ func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error 
 	if err != nil || choice.Applied == v.Revision {
 		return err
 	}
-	machines, err := DirsOf(c.Getenv).TeamMachines(v)
+	machines, err := d.TeamMachines(v)
 	if err != nil {
 		return err
 	}
-	return p.update(c.Context(), teamChoiceFile, &choice, func() error {
+	return p.update(ctx, teamChoiceFile, &choice, func() error {
 		choice.Team = v.List.Team
 		choice.Applied = v.Revision
 		choice.Unconfirmed = nil
@@ -163,7 +106,7 @@ func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error 
 				choice.Unconfirmed = append(choice.Unconfirmed, m.ID)
 			}
 		}
-		return p.applyMachines(c.Context(), choice, machines)
+		return p.applyMachines(ctx, choice, machines)
 	})
 }
 

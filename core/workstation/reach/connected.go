@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
@@ -49,7 +50,7 @@ type withoutRoute struct{ Connector }
 
 // StoredLinks returns the links of the current plane, or nil if they cannot be read.
 func StoredLinks(c *command.Call) []operator.Link {
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil
 	}

@@ -10,6 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
@@ -94,7 +96,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +130,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 		Machine:   l.Machine,
 		DataDir:   l.DataDir,
 		Runtime:   l.Runtime,
-		Updates:   operator.GlobalsOf(c).Updates,
+		Updates:   cmdflags.GlobalsOf(c).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
 	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}, nil
@@ -136,7 +138,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 
 // meet returns a Target that reaches m at a depot.
 func (s *server) meet(ctx context.Context, c *command.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error) {
-	p, err := operator.CurrentPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +153,7 @@ func (s *server) meet(ctx context.Context, c *command.Call, m lookup.Machine, pa
 // explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet
 // ignores.
 func explainRoute(c *command.Call, route *sshconfig.Chain) {
-	if !operator.GlobalsOf(c).Verbose {
+	if !cmdflags.GlobalsOf(c).Verbose {
 		return
 	}
 	for _, hop := range route.Hops() {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
@@ -49,13 +48,9 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 	if m.Pass, err = s.Dirs.TeamPass(team, s.signIn(wire.NamespacePass)); err != nil {
 		return nil, err
 	}
-	m.Client = s.clientAt(at)
+	m.Client = s.DepotClient(at)
 	m.Remote = m.BuiltIn
 	return m, nil
-}
-
-func (s Session) clientAt(at depot.Location) *depot.Client {
-	return depot.NewClient(at.URL, at.Pin, depot.Route{Proxy: proxy.FromEnv(s.Dirs.Getenv)})
 }
 
 func (s Session) signIn(namespace string) func(message []byte) ([]byte, error) {
@@ -336,7 +331,7 @@ func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Car
 	if s.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit
 	}
-	client := depot.BuiltIn{Client: s.clientAt(*at)}
+	client := depot.BuiltIn{Client: s.DepotClient(*at)}
 	defer client.Close()
 	state, err := client.TeamState(ctx, "none")
 	lacksDirectories := err == nil && !state.KeepsDirectories

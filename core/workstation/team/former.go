@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -175,7 +174,7 @@ func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 // WithDepot adds the former keys that the team's built-in depot may accept.
 func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 	v := s.Plane.Team()
-	client := BuiltInDepot(s.Dirs.Getenv, v)
+	client := BuiltInDepot(s.DepotClient, v)
 	if client == nil {
 		return keys
 	}
@@ -204,10 +203,9 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 }
 
 // BuiltInDepot returns a client that the caller must close, or nil if the team has no built-in depot.
-func BuiltInDepot(getenv func(string) string, v *teamdir.View) *depot.BuiltIn {
+func BuiltInDepot(clientAt func(depot.Location) *depot.Client, v *teamdir.View) *depot.BuiltIn {
 	if !v.HasBuiltInDepot() {
 		return nil
 	}
-	settings := v.Settings.Depot
-	return &depot.BuiltIn{Client: depot.NewClient(settings.URL, settings.Pin, depot.Route{Proxy: proxy.FromEnv(getenv)})}
+	return &depot.BuiltIn{Client: clientAt(v.Settings.Depot.Place())}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -27,6 +28,8 @@ type Session struct {
 	Dirs  operator.Dirs
 	Plane *operator.Plane
 	Key   SigningKey
+	// DepotClient returns the command's client for a built-in depot.
+	DepotClient func(depot.Location) *depot.Client
 	// Follow makes Plane use a view that has just been accepted. Choose also changes the person's decisions.
 	Follow func(*teamdir.View) error
 	Choose func(v *teamdir.View, change func(*operator.TeamChoice)) error

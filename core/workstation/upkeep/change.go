@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Change is a change of the agent. SSH and an order are the two ways to make it on a machine.
@@ -119,11 +119,10 @@ func WithLink(do fanout.Do) fanout.Do {
 
 // planFromPlane asks the plane for the agents of the machines, and passes them to the change.
 func planFromPlane(ctx context.Context, c *command.Call, change Planned, machines []lookup.Machine) error {
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	rows, err := client.Resolve(ctx, lookup.IDs(machines))
 	if err != nil {
 		return err

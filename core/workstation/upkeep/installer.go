@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -33,23 +34,15 @@ func (o *Options) NewInstaller(e *env.Env, sel *fanout.Selection) (*Installer, e
 	if sel.DryRun {
 		return in, nil
 	}
-	p, client, err := e.Plane()
+	p, client, err := factory.Of(e.Call).Connect()
 	if err != nil {
 		return nil, err
 	}
 	if in.env, err = e.Installer(p, client); err != nil {
-		client.Close()
 		return nil, err
 	}
 	in.client = client
 	return in, nil
-}
-
-// Close closes the connection to the plane.
-func (in *Installer) Close() {
-	if in.client != nil {
-		in.client.Close()
-	}
 }
 
 // Do runs the steps on one machine. "done" is the word for a success, such as "updated".

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -24,11 +25,10 @@ func AgentTooOld(link operator.Link, what string) error {
 
 // ReportedSigners returns what the machines last told the plane about their signers, by ID.
 func ReportedSigners(ctx context.Context, c *command.Call, ids []string) (map[string]wire.MachineSigners, error) {
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
 	reports, err := client.Signers(ctx, ids)
 	if code := fault.CodeOf(err); code == wire.CodeBadRequest || code == wire.CodeNotFound {
 		return nil, tooold.Plane("to tell the signers of a machine").

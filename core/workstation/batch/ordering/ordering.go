@@ -7,16 +7,14 @@ package ordering
 import (
 	"context"
 
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -37,31 +35,31 @@ func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	client.Depot = operator.ChosenDepot(c)
+	client.Depot = factory.Of(c).ChosenDepot()
 	return client, nil
 }
 
 // OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
 func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
-	operator.FetchTeam(c)
+	factory.Of(c).FetchTeam()
 	finder, err := OpenFinder(c)
 	if err != nil {
 		return nil, err
 	}
 	key := &keyring.Key{Call: c, Plane: finder.Plane, File: signKey}
-	batches := &batch.Client{Finder: finder, Key: key, Dirs: operator.DirsOf(c.Getenv), Route: Route(c), Agents: linkedAgents{c, via}}
-	batches.WarnsOfKey = operator.GlobalsOf(c).TokenFile != "" || finder.Plane.HasLimitedKey()
+	batches := &batch.Client{Finder: finder, Key: key, Dirs: factory.Of(c).Dirs, DepotClient: factory.Of(c).DepotClient, Agents: linkedAgents{c, via}}
+	batches.WarnsOfKey = factory.Of(c).Identity.HasToken() || finder.Plane.HasLimitedKey()
 	return &Client{Batches: batches, Call: c, via: via, key: key}, nil
 }
 
-// OpenFinder returns a Finder for the selected plane. The caller must close its client.
+// OpenFinder returns a Finder for the selected plane.
 func OpenFinder(c *command.Call) (*batch.Finder, error) {
-	p, client, err := operator.Connect(c)
+	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return nil, err
 	}
 	finder := batch.NewFinder(p, client, Printer(c))
-	if operator.GlobalsOf(c).TokenFile == "" {
+	if !factory.Of(c).Identity.HasToken() {
 		finder.KnownPerson = p.Person()
 	}
 	return finder, nil
@@ -73,17 +71,13 @@ func OpenTeamRecords(c *command.Call, finder *batch.Finder) *batch.TeamRecords {
 	if !finder.Plane.Team().Mode().HasChain() {
 		return nil
 	}
-	return finder.TeamRecords(operator.ChosenDepot(c))
+	return finder.TeamRecords(factory.Of(c).ChosenDepot())
 }
 
-// Route returns the command's way to a depot.
-func Route(c *command.Call) depot.Route { return depot.Route{Proxy: proxy.FromEnv(c.Getenv)} }
-
-// Close closes the connections to the plane, the depot and the ssh-agent.
+// Close closes the connections to a bucket and the ssh-agent.
 func (o *Client) Close() {
 	o.key.Close()
 	o.Depot.Close()
-	o.Client.Close()
 }
 
 // FindMachine is batch.Finder.FindMachine as a fanout.Find.

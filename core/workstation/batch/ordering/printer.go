@@ -3,8 +3,8 @@ package ordering
 import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Printer returns the batch.Printer that writes to the command's standard error.
@@ -14,7 +14,7 @@ type printer struct{ call *command.Call }
 
 func (p printer) Notef(format string, args ...any) { p.call.Notef(format, args...) }
 
-func (p printer) Verbosef(format string, args ...any) { operator.Verbosef(p.call, format, args...) }
+func (p printer) Verbosef(format string, args ...any) { cmdflags.Verbosef(p.call, format, args...) }
 
 func (p printer) NameFailures(failed []batch.Member) bool {
 	if p.call.WantsJSON() {

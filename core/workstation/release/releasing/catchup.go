@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -81,7 +81,7 @@ func keepWithEach(steps []release.Step) {
 }
 
 func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([]release.Step, error) {
-	p, err := operator.KnownPlane(c)
+	p, err := factory.Of(c).Plane()
 	if err != nil || !p.Team().Mode().HasChain() || teamcall.SaveNow(ctx, c, p) != nil {
 		return nil, nil // teamcall.Around tries again, and says why the team lacks the change
 	}

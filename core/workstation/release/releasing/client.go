@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // maxAttempts limits how often a command starts while colleagues keep changing the team.
@@ -29,7 +29,7 @@ func WithClient(c *command.Call, via reach.Reach, signKey string, use func(*orde
 		if !isOutdated || !before.Mode().InDepot() || attempt == maxAttempts {
 			return err
 		}
-		teamcall.Fetch(c, client.Plane)
+		factory.Of(c).Fetch(client.Plane)
 		if client.Plane.Team().ListDigest == before.ListDigest {
 			return err
 		}

@@ -6,39 +6,45 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// Around is the function for command.App.Around. It lets each command read the team's directory, and saves what the
-// command has changed there, also after a failure.
+// Around is the function for command.App.Around. It gives the command its factory, and fetches the team's directory.
+// Afterwards, it saves what the command has changed there, also after a failure.
 //
 // If saving fails, Around only warns. The command has done its work, and the changes stay noted. If only the depot
 // lacks a change that a person has asked for, the exit code is 8.
 func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
-	ctx, teams := operator.WithTeams(ctx, readDirectory)
-	teams.LogIn = logInAlone
-	carrier := &carrier{call: c}
-	teams.Carrier = carrier
-	teams.FetchesLate.Store(c.IsLight())
-	ctx = context.WithValue(ctx, carrierKey{}, carrier)
-	err := run(ctx)
-	if teams.FetchesLate.Load() {
-		fetchAfterFailure(c, err)
+	f := factory.New(c)
+	defer f.Close()
+	c.Factory = f
+	switch {
+	case c.IsStandalone():
+	case c.IsLight(): // it fetches by itself if it lacks a link, or signs something
+		f.JoinAsJob(ctx)
+	default:
+		f.JoinAsJob(ctx)
+		f.FetchTeam()
 	}
-	isAskedFor := carrier.editedPlane() != nil
-	if changed := teams.Changed(); changed != nil {
+	err := run(ctx)
+	if !c.IsStandalone() {
+		f.FetchAfterFailure(err)
+	}
+	isAskedFor := f.Edited() != nil
+	if changed := f.Changed(); changed != nil {
 		isAskedFor = isAskedFor || !isOnlyLearned(changed)
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
 			command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(saveErr))
 			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
 		}
 	}
-	edited := carrier.editedPlane()
-	if edited == nil || fault.CodeOf(err) == CodeUnstored || fault.CodeOf(err) == team.CodeForked {
+	edited := f.Edited()
+	if edited == nil || fault.CodeOf(err) == factory.CodeUnstored || fault.CodeOf(err) == team.CodeForked {
 		return err
 	}
-	storeErr := Store(ctx, c, edited)
+	storeErr := f.Store(ctx, edited)
 	if err == nil && isAskedFor {
 		return storeErr
 	}
@@ -56,30 +62,31 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 	text := *c // the notes of Save are for a person, also if the command has printed JSON
 	text.JSON = false
 	text.JSONLines = false
-	p, err := operator.PlaneAt(&text, changed.URL())
+	f := factory.Of(c)
+	f.SelectPlane(changed.URL())
+	p, err := f.Plane()
 	if err != nil {
 		return err
 	}
 	if p.Team() == nil {
 		return errNoTeam(p)
 	}
-	carrier := carrierOf(c)
-	carrier.Fetch(p) // the command can have taken long, and its change must follow those of colleagues
+	f.Fetch(p) // the command can have taken long, and its change must follow those of colleagues
 	before := p.Team()
-	if err := team.Save(ctx, Session(&text, p, "")); err != nil {
+	if err := team.Save(ctx, factory.TeamSession(&text, p, "")); err != nil {
 		return err
 	}
 	if after := p.Team(); before.Mode().InDepot() && (!after.Mode().InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
-		carrier.announceMove(ctx, p, before.Settings.Depot.Place())
+		f.AnnounceMove(ctx, p, before.Settings.Depot.Place())
 	}
-	Store(ctx, c, p) // Around reports a failure
+	f.Store(ctx, p) // Around reports a failure
 	return nil
 }
 
 // isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
 // cannot sign entries, and the first member who sees these keys records them.
 func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
-	isJob := operator.GlobalsOf(c).TokenFile != "" || p.HasLimitedKey()
+	isJob := factory.Of(c).Identity.HasToken() || p.HasLimitedKey()
 	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
 }
 
@@ -95,9 +102,4 @@ func isOnlyLearned(p *operator.Plane) bool {
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
 func SaveNow(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	return saveAfterCommand(ctx, c, p)
-}
-
-// readDirectory implements operator.ReadTeam.
-func readDirectory(ctx context.Context, c *command.Call, dir, pin string) error {
-	return team.Read(ctx, operator.DirsOf(c.Getenv), dir, pin)
 }

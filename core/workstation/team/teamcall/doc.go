@@ -1,5 +1,5 @@
-// Package teamcall connects package team to a command: it finds the command's plane and key, and reads and saves the
-// team's directory around each command. Commands of all subjects use it, so it is no part of core/cli/team.
+// Package teamcall fetches and saves the team's directory around each command, and offers to sign labels.
+// Commands of all subjects use it, so it is no part of core/cli/team.
 //
 // The package must decide nothing.
 package teamcall

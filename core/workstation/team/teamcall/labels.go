@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
@@ -49,9 +50,8 @@ func OfferAllLabels(ctx context.Context, c *command.Call, s team.Session, mayAsk
 		return err
 	}
 	var disputes []team.LabelDispute
-	_, client, err := operator.Connect(c)
+	_, client, err := factory.Of(c).Connect()
 	if err == nil {
-		defer client.Close()
 		disputes, err = team.LabelDisputes(ctx, s.Plane, client)
 	}
 	if err != nil {

@@ -13,23 +13,6 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// Connect returns a client for the selected plane. The client signs changes of rights with the person's login key. The
-// caller closes it.
-func Connect(c *command.Call) (*planeclient.Client, error) {
-	_, client, err := ConnectPlane(c)
-	return client, err
-}
-
-// ConnectPlane is like Connect, but also returns what this computer stores about the plane.
-func ConnectPlane(c *command.Call) (*operator.Plane, *planeclient.Client, error) {
-	plane, client, err := operator.Connect(c)
-	if err != nil {
-		return nil, nil, err
-	}
-	signWithLoginKey(c, plane, client)
-	return plane, client, nil
-}
-
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
 func FindAtPlane(client *planeclient.Client) fanout.Find {
 	return func(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {

@@ -1,8 +1,11 @@
-package operator
+package cmdflags
 
 import (
+	"path/filepath"
+
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
 )
 
 // Globals holds the values of the flags that every fleet command accepts.
@@ -10,16 +13,15 @@ type Globals struct {
 	Plane      string
 	PlaneGiven bool // the command line or the environment names the plane
 	CAPin      string
-	CAPinTyped bool // --ca-pin is on the command line
-	TokenFile  string
+	CAPinTyped bool   // --ca-pin is on the command line
+	TokenFile  string // a job can ignore it: see factory.Identity
 	Team       string
 	TeamPin    string
 	TeamAdmin  string
 	Updates    string
 	NoMux      bool
 	Verbose    bool
-
-	tokenGiven bool // the command line or the environment names the token
+	TokenGiven bool // the command line or the environment names the token
 }
 
 // CommonFlags returns the flags that every fleet command accepts. GlobalsOf returns their values.
@@ -29,20 +31,14 @@ func CommonFlags() command.Flags { return new(Globals).flags() }
 func GlobalsOf(c *command.Call) Globals {
 	var g Globals
 	c.Bind(g.flags())
-	if c.Getenv != nil && c.Getenv(InviteVariable) != "" {
-		g.NoMux = true // the shared connections are the person's
-		if !g.tokenGiven {
-			g.TokenFile = "" // so is a token in config.toml
-		}
-	}
 	return g
 }
 
 func (g *Globals) flags() command.Flags {
 	return command.Flags{
-		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
+		command.String(&g.Plane, PlaneFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
 		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
-		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE").SetOutsideConfig(&g.tokenGiven),
+		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE").SetOutsideConfig(&g.TokenGiven),
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: that of fleet team use)").Env("FLEET_TEAM"),
 		command.String(&g.TeamPin, "team-pin", "", "confirm a team by the `sha256:HEX` of a recent list, as printed by fleet team status").Env("FLEET_TEAM_PIN"),
 		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of an administrator's key instead").Env("FLEET_TEAM_ADMIN"),
@@ -54,7 +50,8 @@ func (g *Globals) flags() command.Flags {
 	}
 }
 
-const planeFlag = "plane"
+// PlaneFlag is the name of --plane.
+const PlaneFlag = "plane"
 
 // Values of --updates. They apply when a person connects to a machine whose agent is older than
 // the newest artifact on the person's computer (R4).
@@ -64,26 +61,20 @@ const (
 	UpdatesNever     = "never"
 )
 
-// SSHFlags returns the ssh flags that every command with a HOST argument accepts. Paths stay as they were typed. Call
-// Absolute before the values are stored in a link, which must work from any directory.
-func SSHFlags(into *sshconfig.Flags) command.Flags {
-	return command.Flags{
-		command.String(&into.ConfigFile, "F", "", "ssh configuration `FILE`"),
-		command.Strings(&into.Identities, "i", "identity `FILE`; may be given more than once"),
-		command.String(&into.Jump, "J", "", "jump `HOST`"),
-		PortFlag(&into.Port),
-		command.Strings(&into.Options, "o", "ssh configuration `OPTION`; may be given more than once"),
-		command.String(&into.Transport, "transport", "", "connect with the transport plugin `NAME` (see fleet plugin ls)"),
-		command.Strings(&into.TransportOptions, "transport-option", "`KEY=VALUE` for the transport; may be given more than once"),
-	}.For("SSH")
-}
-
-// PortFlag returns the flag -p, which is one of SSHFlags.
-func PortFlag(into *int) command.Flag { return command.Int(into, "p", 0, "`PORT`") }
-
 // Verbosef prints a line on standard error if -v is set.
 func Verbosef(c *command.Call, format string, args ...any) {
 	if GlobalsOf(c).Verbose {
 		c.Notef(format, args...)
 	}
 }
+
+// CheckTeamPin refuses a malformed --team-pin. A computer that knows the team would otherwise go on with its earlier pin.
+func (g Globals) CheckTeamPin() error {
+	if g.TeamPin != "" && !teamlist.Digest(g.TeamPin).Valid() {
+		return fault.Usagef("--team-pin must be sha256: and 64 hexadecimal digits, not %q", g.TeamPin)
+	}
+	return nil
+}
+
+// TeamDir returns the absolute form of a directory that the person has named.
+func TeamDir(c *command.Call, typed string) (string, error) { return filepath.Abs(c.File(typed)) }

@@ -1,25 +1,27 @@
-package operator
+package factory
 
 import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Settings returns the effective value of each global flag, and where that value was set. "further" lists
 // additional flags to include. Settings does not contact the plane.
 func Settings(c *command.Call, further ...command.Flag) ([]wire.Setting, error) {
-	d := DirsOf(c.Getenv)
-	_, files, err := readSettings(d)
+	d := Of(c).Dirs
+	_, files, err := operator.ReadSettings(d)
 	if err != nil {
 		return nil, err
 	}
 	var all []wire.Setting
-	for _, f := range c.Settings(CommonFlags().With(further...)) {
+	for _, f := range c.Settings(cmdflags.CommonFlags().With(further...)) {
 		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, Variable: f.Variable, Source: wire.SettingDefault}
 		switch {
-		case f.Flag == planeFlag && s.Value == "":
+		case f.Flag == cmdflags.PlaneFlag && s.Value == "":
 			if p, err := d.OpenPlane(""); err == nil {
 				s.Value, s.Source = p.URL(), wire.SettingLogin
 			}

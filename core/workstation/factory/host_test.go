@@ -1,4 +1,4 @@
-package operator
+package factory
 
 import (
 	"context"
@@ -9,14 +9,16 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestUnknownHostSuggestsMachine(t *testing.T) {
 	home := t.TempDir()
 	getenv := func(name string) string { return map[string]string{"HOME": home}[name] }
-	p, err := DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
+	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
 	if err == nil {
-		err = p.SaveLinks(t.Context(), []Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
+		err = p.SaveLinks(t.Context(), []operator.Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -25,7 +27,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 		word, lookedUp string
 		hint           bool
 	}{{"web1", "web1", true}, {"wbe1", "wbe1", true}, {"database", "database", false}, {"web1", "jump", false}, {"web2", "web2", false}} {
-		app := command.App{Name: "fleet", Flags: CommonFlags(), Commands: []*command.Command{{Name: "install", Run: func(_ context.Context, call *command.Call) error {
+		app := command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "install", Run: func(_ context.Context, call *command.Call) error {
 			return ExplainHost(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
 		}}}}
 		var out strings.Builder

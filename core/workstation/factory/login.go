@@ -1,4 +1,4 @@
-package teamcall
+package factory
 
 import (
 	"path/filepath"
@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -22,10 +23,33 @@ import (
 // renewWithin is how much of a session must be left, so that it outlasts a command that waits for its orders.
 const renewWithin = 6 * time.Hour
 
-// logInAlone implements operator.LogIn, for a limited key and for a job's key in FLEET_SIGN_KEY. That variable never replaces
+// token returns what the command presents to the plane.
+func (f *Factory) token(p *operator.Plane, client *planeclient.Client) (secret.Text, error) {
+	if f.Identity.HasToken() {
+		return operator.TokenFile(f.call.File(f.Identity.TokenFile))
+	}
+	if p.Team() != nil {
+		f.loggedIn.Do(func() { f.loginErr = f.logInAlone(p, client) })
+		if f.loginErr != nil {
+			return secret.Text{}, f.loginErr
+		}
+	}
+	token, err := p.Session()
+	if err == nil || !p.SessionSeemsOver() {
+		return token, err
+	}
+	if wrong := fault.Of(client.WrongClock(f.call.Context())); wrong != nil { // another login would not help
+		wrong.Exit = fault.NeedPerson
+		return token, wrong
+	}
+	return token, err
+}
+
+// logInAlone renews the session of a limited key and of a job's key in FLEET_SIGN_KEY. That variable never replaces
 // the login of a member, who may have set it for artifacts.
-func logInAlone(c *command.Call, p *operator.Plane) (err error) {
-	named := c.Getenv("FLEET_SIGN_KEY")
+func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) (err error) {
+	c := f.call
+	named := f.Identity.variableKey
 	if named != "" {
 		if named, err = filepath.Abs(c.File(named)); err != nil {
 			return err
@@ -35,17 +59,12 @@ func logInAlone(c *command.Call, p *operator.Plane) (err error) {
 	if !isJob && !p.HasLimitedKey() {
 		return nil
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Context: c.Context()})
-	if err != nil {
-		return err
-	}
-	defer client.Close()
 	if named == "" || named == p.KeyFile() {
 		if lasts, err := sessionLasts(c, p, client); lasts || err != nil {
 			return err
 		}
 	}
-	key, done, err := keyring.Login(c, "FLEET_SIGN_KEY", named, p)
+	key, done, err := keyring.Login(c, KeyVariable, named, p)
 	if err != nil {
 		return err
 	}
@@ -95,8 +114,8 @@ func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key s
 
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
-func ExplainLimitedKey(c *command.Call, url, fingerprint string, refusal error) error {
-	p, err := operator.PlaneAt(c, url)
+func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
+	p, err := f.open(operator.Selection{URL: url})
 	if err != nil || p.Key() != fingerprint || !p.HasLimitedKey() {
 		return refusal
 	}

@@ -1,4 +1,4 @@
-package operator
+package factory
 
 import (
 	"encoding/pem"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -22,14 +23,15 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 		}))
 		defer server.Close()
 		env := map[string]string{"HOME": t.TempDir()}
-		dirs := DirsOf(func(name string) string { return env[name] })
+		f := New(&command.Call{Getenv: func(name string) string { return env[name] }})
+		defer f.Close()
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 		login := wire.LoginAnswer{Token: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
-		p, err := dirs.SaveLogin(t.Context(), server.URL, string(roots), "", login)
+		_, err := f.Dirs.SaveLogin(t.Context(), server.URL, string(roots), "", login)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.sessionOrClock(t.Context()); fault.CodeOf(err) != want || fault.Of(err).Exit != fault.NeedPerson {
+		if _, _, err := f.Connect(); fault.CodeOf(err) != want || fault.Of(err).Exit != fault.NeedPerson {
 			t.Errorf("with a clock that is %s ahead: %v", ahead, err)
 		}
 	}

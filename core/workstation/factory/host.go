@@ -1,4 +1,4 @@
-package operator
+package factory
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // HostArgument is a resolved HOST argument.
@@ -28,7 +30,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
 		return typed, nil
 	}
-	p, err := KnownPlane(c)
+	p, err := Of(c).optionalPlane()
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}
@@ -36,11 +38,11 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if err != nil {
 		return typed, err
 	}
-	l, found, ambiguous := FindLink(links, word, true)
+	l, found, ambiguous := operator.FindLink(links, word, true)
 	if !found && ambiguous == nil {
 		return typed, nil
 	}
-	if named, err := SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
+	if named, err := operator.SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
 		return typed, err
 	}
 	if ambiguous != nil {
@@ -66,7 +68,7 @@ func ExplainHost(c *command.Call, word string, err error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
 		return err
 	}
-	p, noPlane := DirsOf(c.Getenv).OpenPlane(GlobalsOf(c).Plane)
+	p, noPlane := Of(c).Dirs.OpenPlane(cmdflags.GlobalsOf(c).Plane)
 	if noPlane != nil {
 		return err
 	}
@@ -83,4 +85,14 @@ func ExplainHost(c *command.Call, word string, err error) error {
 		return fault.Of(err).WithHint("did you mean the machine %s at %s? Then use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
 	}
 	return err
+}
+
+// HostOf returns the SSH destination of a machine for a hint, or "" if this computer knows none.
+func (f *Factory) HostOf(machine string) string {
+	p, err := f.optionalPlane()
+	if err != nil {
+		return ""
+	}
+	link, _, _ := p.Link(machine)
+	return link.Host
 }

@@ -1,0 +1,4 @@
+// Package cmdflags declares the flags that many commands of fleet share: the global ones, those of ssh, and those of meetings.
+//
+// The package must not act on them. Package factory does that.
+package cmdflags

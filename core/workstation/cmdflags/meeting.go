@@ -1,0 +1,24 @@
+package cmdflags
+
+import "fleet.example/fleet/core/command"
+
+// MeetingOptions holds the flags of a command that can meet machines at a depot.
+type MeetingOptions struct {
+	ViaDepot bool
+	SignKey  string
+}
+
+// Flags returns the flags that MeetingOptionsOf reads.
+func (o *MeetingOptions) Flags() command.Flags {
+	return command.Flags{
+		command.Bool(&o.ViaDepot, "via-depot", "meet the machine at the depot instead of using its link").Env("FLEET_VIA_DEPOT"),
+		command.String(&o.SignKey, "sign-key", "", "ask for a meeting with the SSH key in `FILE` instead of your login key"),
+	}
+}
+
+// MeetingOptionsOf returns the values of the flags. They are zero for a command that cannot meet machines.
+func MeetingOptionsOf(c *command.Call) MeetingOptions {
+	var o MeetingOptions
+	c.Bind(o.Flags())
+	return o
+}

@@ -1,0 +1,107 @@
+package factory
+
+import (
+	"context"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// clients has the connections of one command.
+type clients struct {
+	mu     sync.Mutex
+	planes map[server]*planeclient.Client // there is a second one only if the command moves the plane
+	depots map[server]*depot.Client
+}
+
+// server is a URL with the roots or the pin that verify it.
+type server struct{ url, trust string }
+
+// Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
+// else the login session. A job logs in first.
+func (f *Factory) Connect() (*operator.Plane, *planeclient.Client, error) {
+	p, err := f.Plane()
+	if err != nil {
+		return nil, nil, err
+	}
+	anonymous, err := f.planeClient(p)
+	if err != nil {
+		return nil, nil, err
+	}
+	token, err := f.token(p, anonymous)
+	if err != nil {
+		return nil, nil, err
+	}
+	client := anonymous.As(token)
+	if !f.Identity.HasToken() { // a token may belong to somebody else than the login key
+		client.SignWith(f.changeSigner(p))
+	}
+	return p, client, nil
+}
+
+// planeClient returns the command's client, without a token.
+func (f *Factory) planeClient(p *operator.Plane) (*planeclient.Client, error) {
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	at := server{p.URL(), p.RootsPEM()}
+	if client := f.clients.planes[at]; client != nil {
+		return client, nil
+	}
+	client, err := planeclient.New(planeclient.Options{
+		URL:        p.URL(),
+		RootsPEM:   p.RootsPEM(),
+		Automation: f.Identity.HasToken(),
+		TokenEnds:  f.noteTokenEnd,
+		Context:    f.call.Context(),
+	})
+	if err == nil {
+		f.clients.planes[at] = client
+	}
+	return client, err
+}
+
+func (f *Factory) noteTokenEnd(t wire.Token) {
+	f.notedTokenEnd.Do(func() {
+		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
+		f.call.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+	})
+}
+
+// changeSigner signs changes of rights with the login key, when the plane asks for that.
+func (f *Factory) changeSigner(p *operator.Plane) planeclient.Sign {
+	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
+		if touch || strings.HasPrefix(p.PublicKey(), "sk-") {
+			f.call.Notef("touch your security key to sign this change")
+		}
+		return keyring.SignChange(f.call, p, nonce, change, touch)
+	}
+}
+
+// DepotClient returns the command's client for a built-in depot. Closing the result has no effect.
+func (f *Factory) DepotClient(place depot.Location) *depot.Client {
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	at := server{place.URL, place.Pin}
+	if f.clients.depots[at] == nil {
+		f.clients.depots[at] = depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
+	}
+	return f.clients.depots[at].Borrow()
+}
+
+// Close closes the command's connections.
+func (f *Factory) Close() {
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	for _, client := range f.clients.planes {
+		client.Close()
+	}
+	for _, client := range f.clients.depots {
+		client.Close()
+	}
+}

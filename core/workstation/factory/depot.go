@@ -1,0 +1,80 @@
+package factory
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
+// team's directory yet counts first.
+func (f *Factory) DepotPlace() (*depot.Location, error) {
+	p, err := f.optionalPlane()
+	if err == nil && p.Team() != nil && !p.HasTeamChange(operator.DepotChange) {
+		if s := p.Team().Settings; s != nil && s.Depot != nil {
+			return new(s.Depot.Place()), nil
+		}
+	}
+	return f.Dirs.Depot()
+}
+
+// ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
+func (f *Factory) ChosenDepot() (d *operator.Depot) {
+	place, err := f.DepotPlace()
+	if err == nil && place != nil {
+		d, err = f.DepotAt(*place)
+	}
+	if err != nil {
+		f.call.Notef("fleet: cannot use the depot: %s", err)
+	}
+	return d
+}
+
+// DepotUsage returns how full the chosen depot is. It returns nil for a bucket, and if the depot does not say.
+func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
+	place, err := f.DepotPlace()
+	if err != nil || place == nil || place.Bucket != "" {
+		return nil
+	}
+	usage, err := depot.BuiltIn{Client: f.DepotClient(*place)}.Usage(ctx)
+	if err != nil {
+		cmdflags.Verbosef(f.call, "cannot tell how full the depot is: %v", err)
+		return nil
+	}
+	return &usage
+}
+
+// DepotAt returns a depot with this computer's keys for it. The caller must close it. It does not connect yet.
+func (f *Factory) DepotAt(place depot.Location) (*operator.Depot, error) {
+	var access operator.DepotAccess
+	if place.Bucket == "" {
+		access.Client = f.DepotClient(place)
+	}
+	if p, err := f.optionalPlane(); err == nil { // a depot also works without a plane
+		access.Team = p.Team()
+		access.SignPass = func(message []byte) ([]byte, error) {
+			key := f.ownSession(p).Key
+			defer key.Close()
+			return key.Sign(message, wire.NamespacePass)
+		}
+	}
+	return operator.OpenDepot(f.Dirs, place, access)
+}
+
+// MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else the one beside the bucket, or else
+// the bucket, or nil.
+func (f *Factory) MeetingDepot() (*depot.Location, error) {
+	place, err := f.DepotPlace()
+	if err != nil {
+		return nil, err
+	}
+	if place != nil && place.Bucket == "" {
+		return place, nil
+	}
+	beside, err := f.Dirs.MeetingDepot()
+	return cmp.Or(beside, place), err
+}
