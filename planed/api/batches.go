@@ -219,39 +219,25 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			return bad("%.64q is not a machine ID", id)
 		}
 	}
-	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}, WithoutMeetings: []string{}, WithoutReleases: []string{},
-		WithoutWindows: []string{}}
+	lacking := map[string][]string{}
 	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
 			return err
 		}
 		for _, id := range part {
-			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureBatches) {
-				out.Older = append(out.Older, id)
-			}
-			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeaturePhases) {
-				out.WithoutPhases = append(out.WithoutPhases, id)
-			}
-			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureDepotPuts) {
-				out.WithoutPuts = append(out.WithoutPuts, id)
-			}
-			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureMeetings) {
-				out.WithoutMeetings = append(out.WithoutMeetings, id)
-			}
-			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureReleases) {
-				out.WithoutReleases = append(out.WithoutReleases, id)
-			}
-			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureWindows) {
-				out.WithoutWindows = append(out.WithoutWindows, id)
+			for _, feature := range wire.OrderFeatures {
+				if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, feature) {
+					lacking[feature] = append(lacking[feature], id)
+				}
 			}
 		}
 	}
-	if !a.Member.OthersHave(wire.FeatureReleases) { // see features
-		out.WithoutReleases = nil
-	}
-	if !a.Member.OthersHave(wire.FeatureWindows) { // another replica would drop the window
-		out.WithoutWindows = nil
+	var out wire.OrderSupport
+	for _, feature := range wire.OrderFeatures {
+		if !a.hidesFeature(feature) {
+			out.SetLacking(feature, lacking[feature])
+		}
 	}
 	return c.answer(out)
 }

@@ -25,46 +25,41 @@ func batchPath(submitter, id string) string {
 	return wire.PathBatches + "/" + url.PathEscape(submitter) + "/" + url.PathEscape(id)
 }
 
-// Older says which programs lack a feature of orders. The keys are machine IDs.
+// Older says which of the wire.OrderFeatures the programs lack.
 type Older struct {
-	WithoutBatches, WithoutPhases, WithoutPuts, WithoutMeetings, WithoutReleases, WithoutWindows          map[string]bool
-	PlaneWithoutPhases, PlaneWithoutPuts, PlaneWithoutMeetings, PlaneWithoutReleases, PlaneWithoutWindows bool
+	Plane  Lacks
+	Agents map[string]Lacks // by machine ID
 }
 
-// OlderAgents returns what the agents of these machines lack.
+// Lacks is the set of the features that one program lacks.
+type Lacks map[string]bool
+
+// OlderAgents returns what the plane and the agents of these machines lack.
 func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, error) {
-	older := Older{WithoutBatches: map[string]bool{}, WithoutPhases: map[string]bool{}, WithoutPuts: map[string]bool{}, WithoutMeetings: map[string]bool{},
-		WithoutReleases: map[string]bool{}, WithoutWindows: map[string]bool{}}
+	older := Older{Plane: Lacks{}, Agents: map[string]Lacks{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
 			return Older{}, c.withoutBatches(err)
 		}
-		for _, id := range answer.Older {
-			older.WithoutBatches[id] = true
-		}
-		for _, id := range answer.WithoutPhases {
-			older.WithoutPhases[id] = true
-		}
-		for _, id := range answer.WithoutPuts {
-			older.WithoutPuts[id] = true
-		}
-		for _, id := range answer.WithoutMeetings {
-			older.WithoutMeetings[id] = true
-		}
-		for _, id := range answer.WithoutReleases {
-			older.WithoutReleases[id] = true
-		}
-		for _, id := range answer.WithoutWindows {
-			older.WithoutWindows[id] = true
-		}
-		older.PlaneWithoutWindows = older.PlaneWithoutWindows || answer.WithoutWindows == nil
-		older.PlaneWithoutReleases = older.PlaneWithoutReleases || answer.WithoutReleases == nil
-		older.PlaneWithoutMeetings = older.PlaneWithoutMeetings || answer.WithoutMeetings == nil
-		older.PlaneWithoutPuts = older.PlaneWithoutPuts || answer.WithoutPuts == nil
-		older.PlaneWithoutPhases = older.PlaneWithoutPhases || answer.WithoutPhases == nil
+		older.add(answer)
 	}
 	return older, nil
+}
+
+func (o Older) add(answer wire.OrderSupport) {
+	for _, feature := range wire.OrderFeatures {
+		machines, known := answer.Lacking(feature)
+		if !known {
+			o.Plane[feature] = true
+		}
+		for _, id := range machines {
+			if o.Agents[id] == nil {
+				o.Agents[id] = Lacks{}
+			}
+			o.Agents[id][feature] = true
+		}
+	}
 }
 
 // SubmitBatch sends one part of a batch, and returns one result for each of its orders. It retries once if no answer

@@ -1,8 +1,5 @@
 package wire
 
-// FeatureAuthors means that an agent enforces Order.Author, and stops the check of a release with its author's key.
-const FeatureAuthors = "authors"
-
 // AuthorVariable has the fingerprint of the key that wrote the work of an order, if another key has signed the order.
 //
 // It is a variable and not a field, because an older agent accepts any variable. fleet therefore need not ask the plane

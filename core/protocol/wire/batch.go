@@ -197,4 +197,38 @@ type OrderSupport struct {
 	WithoutReleases []string `json:"without_releases"`
 	// WithoutWindows does the same for FeatureWindows.
 	WithoutWindows []string `json:"without_windows"`
+	// Without does the same for all other OrderFeatures, by name.
+	Without map[string][]string `json:"without,omitempty"`
+}
+
+// ownField returns nil for a feature that is in Without.
+func (s *OrderSupport) ownField(feature string) *[]string {
+	return map[string]*[]string{
+		FeatureBatches: &s.Older, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutPuts,
+		FeatureMeetings: &s.WithoutMeetings, FeatureReleases: &s.WithoutReleases, FeatureWindows: &s.WithoutWindows,
+	}[feature]
+}
+
+// Lacking returns the machines whose agents lack a feature, and whether the plane knows the feature.
+func (s *OrderSupport) Lacking(feature string) (machines []string, known bool) {
+	machines = s.Without[feature]
+	if field := s.ownField(feature); field != nil {
+		machines = *field
+	}
+	return machines, machines != nil || feature == FeatureBatches // a plane without batches does not answer
+}
+
+// SetLacking records that the plane knows a feature, and that the agents of these machines lack it.
+func (s *OrderSupport) SetLacking(feature string, machines []string) {
+	if machines == nil {
+		machines = []string{}
+	}
+	if field := s.ownField(feature); field != nil {
+		*field = machines
+		return
+	}
+	if s.Without == nil {
+		s.Without = map[string][]string{}
+	}
+	s.Without[feature] = machines
 }

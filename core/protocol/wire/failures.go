@@ -5,9 +5,6 @@ import "strings"
 // PathOrderDismissals ends the attention that failed orders need (POST Dismissal, answered with Dismissed).
 const PathOrderDismissals = "/v1/orders/dismissals"
 
-// FeatureDismissals means that a plane has PathOrderDismissals, and accepts OrderFilter.Unresolved.
-const FeatureDismissals = "dismissals"
-
 // SchemaDismissed names a Dismissed.
 const SchemaDismissed = "fleet.dismissed/v1"
 

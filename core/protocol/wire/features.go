@@ -29,13 +29,77 @@ const (
 	FeatureProofs = "proofs"
 	// FeatureSharedBatches means that a plane accepts BatchSubmission.Submitter, and keeps OrderRecord.Actor.
 	FeatureSharedBatches = "shared_batches"
+	// FeatureAuthors means that an agent enforces Order.Author, and stops the check of a release with its author's key.
+	FeatureAuthors = "authors"
+	// FeatureDismissals means that a plane has PathOrderDismissals, and accepts OrderFilter.Unresolved.
+	FeatureDismissals = "dismissals"
+	// FeatureJoinTokens means that a plane accepts join tokens in HeaderGate.
+	FeatureJoinTokens = "join_tokens"
+	// FeatureReleases means that an agent understands Order.Release and Order.Each, or that a plane keeps releases.
+	FeatureReleases = "releases"
+	// FeatureRings means that an agent understands AgainVariable, the numbers of entries, and a removal with the number that it
+	// has. For a plane, it means BatchAbout.Ring.
+	FeatureRings = "rings"
+	// FeatureWindows means that an agent understands Order.Window, or that a plane accepts OrderSubmission.Window.
+	FeatureWindows = "windows"
 )
 
-// AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
-// its features. The plane stores only these names. Nobody may change the slice.
-var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain, FeatureProofs, FeatureReleases,
-	FeatureTeamSteps, FeatureAccess, FeaturePlugins, FeatureWindows, FeatureAuthors, FeatureRings}
+// featureUse says which programs of this version have a feature, and how they negotiate it.
+type featureUse uint8
 
-// PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
-var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches,
-	FeatureJoinTokens, FeatureAccess, FeatureWindows, FeatureRings, FeatureDismissals}
+const (
+	inAgent featureUse = 1 << iota
+	inPlane
+	// inOrders means that fleet asks which agents have the feature, before it signs orders. See OrderSupport.
+	inOrders
+	// inAllReplicas means that the plane hides the feature while a replica lacks it, because that replica would drop or refuse its data.
+	inAllReplicas
+)
+
+// features is the table of all features, and of the optional requests that an agent answers. Rows are only appended.
+var features = []struct {
+	name string
+	use  featureUse
+}{
+	{RequestLogs, inAgent},
+	{RequestProbe, inAgent},
+	{FeatureBatches, inAgent | inPlane | inOrders},
+	{FeaturePhases, inAgent | inPlane | inOrders},
+	{FeatureAdmissions, inPlane},
+	{FeatureDepotPuts, inAgent | inOrders},
+	{FeatureHealth, inAgent},
+	{FeatureMeetings, inAgent | inPlane | inOrders},
+	{FeatureTeamChain, inAgent},
+	{FeatureProofs, inAgent | inPlane | inAllReplicas},
+	{FeatureReleases, inAgent | inPlane | inOrders | inAllReplicas},
+	{FeatureSharedBatches, inPlane},
+	{FeatureJoinTokens, inPlane},
+	{FeatureTeamSteps, inAgent},
+	{FeatureAccess, inAgent | inPlane | inAllReplicas},
+	{FeaturePlugins, inAgent},
+	{FeatureWindows, inAgent | inPlane | inOrders | inAllReplicas},
+	{FeatureAuthors, inAgent},
+	{FeatureRings, inAgent | inPlane},
+	{FeatureDismissals, inPlane | inAllReplicas},
+}
+
+// These lists come from the table. Nobody may change them.
+var (
+	// AgentFeatures is what the agent sends as CheckBody.Answers. The plane stores only these names.
+	AgentFeatures = featuresWith(inAgent)
+	// PlaneFeatures is what the plane sends as Version.Features.
+	PlaneFeatures = featuresWith(inPlane)
+	// OrderFeatures has the features that an OrderSupport describes.
+	OrderFeatures = featuresWith(inOrders)
+	// ReplicaFeatures has the features that the plane hides while a replica lacks them.
+	ReplicaFeatures = featuresWith(inAllReplicas)
+)
+
+func featuresWith(use featureUse) (names []string) {
+	for _, f := range features {
+		if f.use&use != 0 {
+			names = append(names, f.name)
+		}
+	}
+	return names
+}

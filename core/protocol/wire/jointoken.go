@@ -8,8 +8,6 @@ const (
 	JoinTokenPrefix = "fn_"
 	// PathJoinTokens returns JoinTokens, and takes an ImageTokenRequest. An admission gets its token with the AdmitRequest.
 	PathJoinTokens = "/v1/join-tokens"
-	// FeatureJoinTokens means that a plane accepts join tokens in HeaderGate.
-	FeatureJoinTokens = "join_tokens"
 )
 
 // IsJoinToken reports whether a value of HeaderGate has the form of a join token.

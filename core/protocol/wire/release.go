@@ -8,9 +8,6 @@ import (
 	"time"
 )
 
-// FeatureReleases means that an agent understands Order.Release and Order.Each, or that a plane keeps releases.
-const FeatureReleases = "releases"
-
 // Limits of releases.
 const (
 	MaxReleases       = 32 // on one machine

@@ -6,10 +6,6 @@ import (
 	"strings"
 )
 
-// FeatureRings means that an agent understands AgainVariable, the numbers of entries, and a removal with the number that it
-// has. For a plane, it means BatchAbout.Ring.
-const FeatureRings = "rings"
-
 // AgainVariable is set in an order that installs a version once more on a machine that has it.
 const AgainVariable = "FLEET_AGAIN"
 

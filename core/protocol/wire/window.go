@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// FeatureWindows means that an agent understands Order.Window, or that a plane accepts OrderSubmission.Window.
-const FeatureWindows = "windows"
-
 // OrderOutsideWindow is the reason why an order waits for its DailyWindow.
 const OrderOutsideWindow = "outside_window"
 

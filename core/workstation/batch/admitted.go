@@ -103,9 +103,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 		notJoined := fault.CodeOf(err) == codeNotJoined
 		if notJoined || err == nil && p.by.isNewcomer(ctx, a.ID, address) {
 			a.older = false
-			a.withoutPhases = false
-			a.withoutReleases = false
-			a.withoutWindows = false
+			a.lacks = nil
 			a.withoutPuts = nil
 		}
 		leftOut := notJoined && (a.job.Filter != nil || a.job.Work.Release != nil)

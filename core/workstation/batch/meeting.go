@@ -60,17 +60,17 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 // ableToMeet returns an addressee for each machine, with its address or with the reason why it cannot come.
 func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
 	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
-	if older.PlaneWithoutMeetings || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
+	if older.Plane[wire.FeatureMeetings] || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
 		return nil, tooold.Plane("for meetings")
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.keepsAbout = !older.PlaneWithoutReleases
+	p.keepsAbout = !older.Plane[wire.FeatureReleases]
 	addressees := make([]*Addressee, len(machines))
 	for i, m := range machines {
 		addressees[i] = &Addressee{Machine: m, job: job}
-		if older.WithoutMeetings[m.ID] {
+		if older.Agents[m.ID][wire.FeatureMeetings] {
 			tooOld := tooold.Agent(m.Label(), "for meetings, or has never checked in").
 				WithSteps(remedy.Fix("", "update", m.Label(), "--or-order"))
 			addressees[i].Err = p.by.unlessUnknown(m, tooOld)

@@ -8,25 +8,43 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // This file decides what an older agent or plane cannot get. orderFor has the form of an order for an older agent.
 
-// phaseFlags names the flags that give an order phases.
-const phaseFlags = "--verify, --within, --soak, --undo or --reboot"
-
-// releaseFlags names the flags that need wire.FeatureReleases.
-const releaseFlags = "--release or --each"
-
-func (j *Job) needsReleases() bool {
-	return j.Work.Release != nil || j.Work.Each != "" || j.Work.GuardFiles
+// featureNeed ties flags of fleet run to the feature that the plane and the agent need for them.
+type featureNeed struct {
+	feature string
+	flags   string // for the error
+	usedBy  func(*Work) bool
+	// leavesOut means that the other machines get their orders although one agent is too old. Otherwise nothing is submitted.
+	leavesOut bool
 }
 
-func (a *Addressee) hasPhases() bool { return a.job != nil && a.job.Work.Phases != nil }
+// featureNeeds has a row for each such group of flags. The first row that a program fails gives its error.
+var featureNeeds = []featureNeed{
+	// One old agent must not hold up a release, with which it can catch up after its update.
+	{feature: wire.FeatureReleases, flags: "releases", leavesOut: true, usedBy: func(w *Work) bool { return w.Release != nil }},
+	{feature: wire.FeatureWindows, flags: "--window", leavesOut: true, usedBy: func(w *Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureReleases, flags: "--each", usedBy: func(w *Work) bool { return w.Each != "" || w.GuardFiles }},
+	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *Work) bool { return w.Phases != nil }},
+}
 
-func (a *Addressee) hasWindow() bool { return a.job != nil && !a.job.Work.Window.IsZero() }
+// unmetNeed returns the first need of the job for a feature that a program lacks, or nil. The job can be nil.
+func (j *Job) unmetNeed(lacks func(feature string) bool) *featureNeed {
+	if j == nil {
+		return nil
+	}
+	for _, need := range featureNeeds {
+		if need.usedBy(&j.Work) && lacks(need.feature) {
+			return &need
+		}
+	}
+	return nil
+}
 
 // readOlder asks the plane which programs are older, and calls markOlder.
 func (p *Plan) readOlder(ctx context.Context) error {
@@ -46,25 +64,18 @@ func (p *Plan) readOlder(ctx context.Context) error {
 // "olderPlane" means that the plane does not know batches.
 func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 	p.olderPlane = olderPlane
-	p.keepsAbout = !p.olderPlane && !older.PlaneWithoutReleases
+	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
+	p.keepsAbout = !planeLacks(wire.FeatureReleases)
 	for _, a := range p.Addressees {
-		a.older = p.olderPlane || older.WithoutBatches[a.ID]
-		a.withoutPhases = older.WithoutPhases[a.ID]
-		a.withoutReleases = older.WithoutReleases[a.ID]
-		a.withoutWindows = older.WithoutWindows[a.ID]
-		if a.hasWindow() && (p.olderPlane || older.PlaneWithoutWindows) {
-			return tooold.Plane("for --window; nothing was submitted")
+		if need := a.job.unmetNeed(planeLacks); need != nil {
+			return tooold.Plane("for " + need.flags + "; nothing was submitted")
 		}
-		if older.PlaneWithoutPuts {
+		a.lacks = older.Agents[a.ID]
+		a.older = olderPlane || a.lacks[wire.FeatureBatches]
+		if older.Plane[wire.FeatureDepotPuts] {
 			a.withoutPuts = tooold.Plane(forPuts)
-		} else if older.WithoutPuts[a.ID] {
+		} else if a.lacks[wire.FeatureDepotPuts] {
 			a.withoutPuts = tooold.Agent(a.Label(), forPuts)
-		}
-		if a.hasPhases() && (p.olderPlane || older.PlaneWithoutPhases) {
-			return tooold.Plane("for " + phaseFlags + "; nothing was submitted")
-		}
-		if a.job != nil && a.job.needsReleases() && !p.keepsAbout {
-			return tooold.Plane("for " + releaseFlags + "; nothing was submitted")
 		}
 	}
 	return nil
@@ -80,20 +91,15 @@ func checkAgents(addressees []*Addressee) error {
 	var names []string
 	var needs string
 	for _, a := range addressees {
-		if a.job.Work.Release != nil && a.withoutReleases {
-			// One old agent must not hold up a release, with which it can catch up after its update.
-			a.LeftOut = tooold.Agent(a.Label(), "for releases")
-		} else if a.hasWindow() && a.withoutWindows {
-			a.LeftOut = tooold.Agent(a.Label(), "for --window")
-		} else if a.job.needsReleases() && a.withoutReleases {
+		switch need := a.job.unmetNeed(func(feature string) bool { return a.lacks[feature] }); {
+		case need != nil && need.leavesOut:
+			a.LeftOut = tooold.Agent(a.Label(), "for "+need.flags)
+		case need != nil:
 			names = append(names, a.Label())
-			needs = "--each"
-		} else if a.hasPhases() && a.withoutPhases {
+			needs = need.flags
+		case a.older && a.job.needsNewAgent() != "":
 			names = append(names, a.Label())
-			needs = phaseFlags
-		} else if flag := a.job.needsNewAgent(); a.older && flag != "" {
-			names = append(names, a.Label())
-			needs = flag
+			needs = a.job.needsNewAgent()
 		}
 	}
 	if len(names) == 0 {

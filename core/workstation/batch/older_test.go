@@ -11,9 +11,14 @@ import (
 )
 
 func TestWhatOlderProgramsGet(t *testing.T) {
-	box := map[string]bool{"box": true}
-	noBatches := planeclient.Older{WithoutBatches: box}
-	noReleases := planeclient.Older{WithoutReleases: box}
+	agentLacks := func(feature string) planeclient.Older {
+		return planeclient.Older{Agents: map[string]planeclient.Lacks{"box": {feature: true}}}
+	}
+	planeLacks := func(feature string) planeclient.Older {
+		return planeclient.Older{Plane: planeclient.Lacks{feature: true}}
+	}
+	noBatches := agentLacks(wire.FeatureBatches)
+	noReleases := agentLacks(wire.FeatureReleases)
 	script := Work{Script: []byte("true"), InTurn: true}
 	phases := Work{Phases: new(wire.OrderPhases)}
 	release := Work{Release: &wire.ReleaseMark{Name: "till", Version: "v1"}}
@@ -31,12 +36,12 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"files":                    {job: Job{Work: Work{Files: ChooseFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
 		"repair":                   {job: Job{Work: Work{Repair: true}}, older: noBatches, want: tooold.CodeAgent},
 		"window":                   {job: Job{Work: Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
-		"phases":                   {job: Job{Work: phases}, older: planeclient.Older{WithoutPhases: box}, want: tooold.CodeAgent},
-		"phases at older plane":    {job: Job{Work: phases}, older: planeclient.Older{PlaneWithoutPhases: true}, want: fault.CodeOf(tooold.Plane(""))},
+		"phases":                   {job: Job{Work: phases}, older: agentLacks(wire.FeaturePhases), want: tooold.CodeAgent},
+		"phases at older plane":    {job: Job{Work: phases}, older: planeLacks(wire.FeaturePhases), want: fault.CodeOf(tooold.Plane(""))},
 		"each":                     {job: Job{Work: Work{Each: "dir"}}, older: noReleases, want: tooold.CodeAgent},
 		"files of a limited key":   {job: Job{Work: Work{GuardFiles: true}}, older: noReleases, want: tooold.CodeAgent},
 		"release":                  {job: Job{Work: release}, older: noReleases, want: "left out"},
-		"release at older plane":   {job: Job{Work: release}, older: planeclient.Older{PlaneWithoutReleases: true}, want: fault.CodeOf(tooold.Plane(""))},
+		"release at older plane":   {job: Job{Work: release}, older: planeLacks(wire.FeatureReleases), want: fault.CodeOf(tooold.Plane(""))},
 		"feature that is not used": {job: Job{Work: script}, older: noReleases, want: "script"},
 	} {
 		c.job.Work.Argv = []wire.Exact{"up.sh"}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
@@ -74,18 +75,16 @@ type Addressee struct {
 	// Err says why the order was not submitted, or why it will never run.
 	Err error
 
-	job             *Job
-	address         order.Address
-	older           bool // the agent or the plane does not know batches
-	withoutPhases   bool // the agent does not know phases
-	withoutReleases bool // the agent knows neither releases nor --each
-	withoutWindows  bool // the agent does not know --window
-	each            *wire.OrderEach
-	withoutPuts     error // why the machine cannot upload with presigned PUT, or nil
-	order           *wire.Order
-	signed          signed
-	lists           *teamlist.Update // nil unless the team has a chain
-	lost            bool             // the plane's answer did not arrive
+	job         *Job
+	address     order.Address
+	older       bool              // the agent or the plane does not know batches
+	lacks       planeclient.Lacks // of the agent
+	each        *wire.OrderEach
+	withoutPuts error // why the machine cannot upload with presigned PUT, or nil
+	order       *wire.Order
+	signed      signed
+	lists       *teamlist.Update // nil unless the team has a chain
+	lost        bool             // the plane's answer did not arrive
 }
 
 // Plan is a request that is ready to be signed.

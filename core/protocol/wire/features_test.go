@@ -1,0 +1,27 @@
+package wire
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+)
+
+func TestOrderSupportKeepsReleasedFields(t *testing.T) {
+	var sent, got OrderSupport
+	sent.SetLacking(FeatureBatches, nil)
+	sent.SetLacking(FeatureWindows, []string{"a"})
+	sent.SetLacking("later", []string{"b"})
+	text, _ := json.Marshal(sent)
+	const want = `{"older":[],"without_phases":null,"without_puts":null,"without_meetings":null,"without_releases":null,"without_windows":["a"],"without":{"later":["b"]}}`
+	if err := json.Unmarshal(text, &got); err != nil || string(text) != want {
+		t.Fatalf("%s: %v", text, err)
+	}
+	if machines, known := got.Lacking("later"); !known || !slices.Equal(machines, []string{"b"}) {
+		t.Errorf("got %q, %t", machines, known)
+	}
+	for _, feature := range []string{FeaturePhases, "unknown"} {
+		if _, known := got.Lacking(feature); known {
+			t.Errorf("the plane seems to know %s", feature)
+		}
+	}
+}
