@@ -40,7 +40,7 @@ SMALL     = $(NO_INLINE:%=-gcflags '%=-l') -ldflags '$(LDFLAGS) -funcalign=16'
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-all test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-all test-releases test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -103,6 +103,9 @@ test: ## run the unit tests, the scripts, the guides and some tests on hosts, in
 
 test-all: test ## make test, and then the slow tests that it has left
 	contrib/test/run.sh rest
+
+test-releases: ## make test-all, with every release beside the current programs on hosts
+	FLEET_RELEASES=all $(MAKE) --no-print-directory test-all
 
 test-quick: ## run the unit tests and the scripts that need no hosts and no root
 	contrib/test/run.sh quick

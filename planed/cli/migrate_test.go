@@ -139,9 +139,6 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 
 func TestFirstReleaseOpensOnlyCurrentFile(t *testing.T) { // R23
 	t.Parallel()
-	if _, err := os.Stat("../../.keys/artifact-sign.pub"); err != nil || testing.Short() {
-		t.Skip("builds the released programs, which needs make build")
-	}
 	old, p := released.First.Need(t).Planed(), initPlane(t, filepath.Join(t.TempDir(), "data"))
 	dsn := p.dsnFile(pgtest.NewDatabase(t).DSN())
 	for _, step := range [][2]string{{"--from", "newer planed"}, {"--to", "are consistent"}} {

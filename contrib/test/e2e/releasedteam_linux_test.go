@@ -20,8 +20,8 @@ func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 		t.Parallel()
 		lab.Need(t)
 		old := release.Need(t).Bin
-		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin, old) })
-		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, old, old) })
+		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin, release) })
+		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, release.NeedBeside(t).Bin, release) })
 	})
 }
 
@@ -32,8 +32,9 @@ type changingTeam struct {
 	old   *world // starts the team, because it refuses one that this tree has started
 }
 
-func testTeamChangesPrograms(t *testing.T, from, to, old string) {
+func testTeamChangesPrograms(t *testing.T, from, to string, release released.Release) {
 	t.Parallel()
+	old := release.Need(t).Bin
 	before := newWorldOf(t, from)
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	team := changingTeam{upgrade: &upgrade{before: before, now: before.withPrograms(to)}, old: before.withPrograms(old)}
@@ -54,7 +55,7 @@ func testTeamChangesPrograms(t *testing.T, from, to, old string) {
 	mo.must("fleet", "release", "back", "till")
 	team.awaitVersion("v2", team.h, team.image)
 	team.removesColleague()
-	if from == old {
+	if from == old && release == released.Fourth { // later releases start a team in the depot
 		team.leavesGit()
 	}
 }

@@ -102,7 +102,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Second.Need(t).Bin)
+	before := newWorldOf(t, released.Second.NeedBeside(t).Bin)
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")
 	now := *before

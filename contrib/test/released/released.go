@@ -33,6 +33,7 @@ var All = []Release{
 	{Commit: "1edeeb834dac2cb6d1c1febd5c6dc24b85d6d6a8", Version: "0.1.0-1400-g1edeeb83"},
 	{Commit: "93ec24a9056335ce8fc70c287f3738991db66e3b", Version: "0.1.0-1614-g93ec24a9"},
 	{Commit: "4181a42f70bde36eff2019f5f94d5658a8a1434f", Version: "0.1.0-1831-g4181a42f"},
+	{Commit: "ce7e2f90ec2478de204d6356c7080ccfcf9b26c4", Version: "0.1.0-2108-gce7e2f90"},
 }
 
 var (
@@ -44,6 +45,8 @@ var (
 	Third = All[2]
 	// Fourth adds chains of lists, shelves with releases and records, images, invitations, meetings and orders with phases.
 	Fourth = All[3]
+	// Fifth adds a team's directory in the depot, rings and server backups.
+	Fifth = All[4]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
@@ -105,6 +108,16 @@ func (r Release) Need(t testing.TB) Programs {
 	return Programs{Bin: filepath.Join(dir, "bin"), AgentDir: filepath.Join(dir, ".cache", "cross", "linux-"+runtime.GOARCH)}
 }
 
+// NeedBeside is like Need, for a test on hosts that runs the release beside the current programs. Such tests are slow, so
+// only make test-releases runs them for the releases between the oldest and the latest. A test of stored data calls Need.
+func (r Release) NeedBeside(t testing.TB) Programs {
+	t.Helper()
+	if r != First && r != Latest && os.Getenv("FLEET_RELEASES") != "all" {
+		t.Skip("left to make test-releases")
+	}
+	return r.Need(t)
+}
+
 // build builds the programs and an artifact in dir, unless an earlier call has done so. The artifact is signed with
 // the key of the checkout at root, so that the checkout's own programs accept it.
 func (r Release) build(ctx context.Context, root, dir string) error {
@@ -122,6 +135,9 @@ func (r Release) build(ctx context.Context, root, dir string) error {
 	sign := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), filepath.Join(".keys", "artifact-sign"))
 	if !filepath.IsAbs(sign) {
 		sign = filepath.Join(root, sign)
+	}
+	if err := createSignKey(ctx, root); err != nil {
+		return err
 	}
 	key, err := os.ReadFile(sign + ".pub")
 	if err != nil {
@@ -143,4 +159,20 @@ make -C "$3" -s VERSION="$4" "$5"`
 		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
 	}
 	return os.WriteFile(done, key, 0o644)
+}
+
+// createSignKey creates the key for artifacts, which a fresh clone lacks.
+func createSignKey(ctx context.Context, root string) error {
+	lock, err := os.Open(root) // the tests of other packages may create the key at the same time
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return err
+	}
+	if out, err := exec.CommandContext(ctx, "make", "-s", "-C", root, ".keys/artifact-sign").CombinedOutput(); err != nil {
+		return fmt.Errorf("cannot create the key for artifacts: %w: %s", err, out)
+	}
+	return nil
 }
