@@ -35,6 +35,10 @@ func stepArgs(n ast.Node) (args []string) {
 // sampleOf returns a possible value of a string expression. The value of a variable is both a name and a duration.
 func sampleOf(e ast.Expr) string {
 	switch e := e.(type) {
+	case *ast.Ident:
+		if e.Name == "verb" { // a subcommand of fleet rotate
+			return "gate"
+		}
 	case *ast.BasicLit:
 		text, _ := strconv.Unquote(e.Value)
 		return text
