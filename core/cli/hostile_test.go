@@ -336,13 +336,13 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
-		err = p.SaveLink(t.Context(), operator.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
+		err = p.Links().Save(t.Context(), operator.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
 	}
 	if err == nil {
-		err = p.KeepAddress(evilID, operator.Address{Value: hostileAddress})
+		err = p.Machines().KeepAddress(evilID, operator.Address{Value: hostileAddress})
 	}
 	if err == nil {
-		err = p.KeepKey(t.Context(), clitest.LoginKey)
+		err = p.Login().KeepKey(t.Context(), clitest.LoginKey)
 	}
 	private, public := clitest.KeyPair(t)
 	for file, content := range map[string][]byte{"private": private, "public": public} {

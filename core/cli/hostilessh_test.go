@@ -107,7 +107,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
-		err = p.SaveLink(t.Context(), operator.Link{Machine: evilID, Name: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
+		err = p.Links().Save(t.Context(), operator.Link{Machine: evilID, Name: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -39,17 +39,17 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 func TestExactNameWinsOverPrefix(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	for _, m := range []string{"web-10", "web-11"} {
-		if err := a.State().SaveLink(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1), Name: m, Host: m + ".example"}); err != nil {
+		if err := a.State().Links().Save(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1), Name: m, Host: m + ".example"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := a.State().SaveLink(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
+	if err := a.State().Links().Save(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.State().RemoveLinks(t.Context(), clitest.IDWeb); err != nil {
+	if err := a.State().Links().Remove(t.Context(), clitest.IDWeb); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.State().RemoveLinks(t.Context(), a.Machines[1].ID); err != nil {
+	if err := a.State().Links().Remove(t.Context(), a.Machines[1].ID); err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range []struct {

@@ -17,7 +17,7 @@ import (
 // formerLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
 // link and this install use the same SSH destination.
 func (op *installer) formerLink() (l operator.Link, same bool, err error) {
-	links, err := op.env.Links.Links()
+	links, err := op.env.Links.Links().All()
 	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == op.inst.Machine }); i >= 0 {
 		l = links[i]
 	}

@@ -33,7 +33,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return operator.Link{}, err
 	}
 	l := newLink(m.inst, row, m.inst.Found.Current)
-	return l, e.Links.SaveLink(ctx, l)
+	return l, e.Links.Links().Save(ctx, l)
 }
 
 // newLink returns a link to an installation. `version` is the content hash of the installed version.

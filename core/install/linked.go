@@ -163,11 +163,11 @@ func (m *linked) matchOnDisk(ctx context.Context) error {
 
 // recordVersion stores in the link which version the machine runs.
 func (m *linked) recordVersion(ctx context.Context, id string) error {
-	return m.env.Links.UpdateLink(ctx, m.link.Machine, func(l *operator.Link) { l.Artifact = id })
+	return m.env.Links.Links().Update(ctx, m.link.Machine, func(l *operator.Link) { l.Artifact = id })
 }
 
 // learnAddress saves, on the workstation, the address that identifies this machine in signed orders.
 func (e *Env) learnAddress(id wire.Identity) error {
-	_, err := e.Links.LearnAddress(id.Row.Machine, id)
+	_, err := e.Links.Machines().LearnAddress(id.Row.Machine, id)
 	return err
 }

@@ -36,7 +36,7 @@ func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, err
 	if err != nil {
 		return doc, err
 	}
-	if err := e.Links.ForgetMachineKey(l.Machine); err != nil { // the next connection shows whether that version signs
+	if err := e.Links.Machines().ForgetKey(l.Machine); err != nil { // the next connection shows whether that version signs
 		return doc, err
 	}
 	return doc, m.recordVersion(ctx, id)

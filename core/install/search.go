@@ -42,7 +42,7 @@ func (s *search) linkedDirs() ([]string, error) {
 	if s.link.DataDir != "" || s.env.Links == nil {
 		return []string{s.link.DataDir}, nil
 	}
-	links, err := s.env.Links.Links()
+	links, err := s.env.Links.Links().All()
 	if err != nil {
 		return nil, err
 	}

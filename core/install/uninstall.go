@@ -32,7 +32,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	if err != nil {
 		return op.progress.Doc, err
 	}
-	return op.progress.Doc, e.Links.ForgetMachines(ctx, l.Machine)
+	return op.progress.Doc, e.Links.Machines().Forget(ctx, l.Machine)
 }
 
 // open is the opener of an uninstall.

@@ -101,7 +101,7 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 		op.undeleted = fault.New(f.Exit, f.Code, "the agent is removed, but the machine is not deleted at the plane: %w", err).WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " at the plane: " + err.Error(), ctx.Err()
 	}
-	linkErr := op.env.Links.ForgetMachines(ctx, machine)
+	linkErr := op.env.Links.Machines().Forget(ctx, machine)
 	if err != nil {
 		return true, "already deleted", linkErr
 	}

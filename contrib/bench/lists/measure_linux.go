@@ -77,7 +77,7 @@ func (b *bench) deletions() error {
 	if err != nil {
 		return err
 	}
-	token, err := plane.Session()
+	token, err := plane.Login().Session()
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (b *bench) deletions() error {
 		for i, m := range machines {
 			if args = append(args, m.Name); i%2 == 0 {
 				group.Go(func() error {
-					return plane.SaveLink(ctx, operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example", Account: "ops"})
+					return plane.Links().Save(ctx, operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example", Account: "ops"})
 				})
 			}
 		}
@@ -104,7 +104,7 @@ func (b *bench) deletions() error {
 		if err := errors.Join(err, group.Wait(), b.measure("fleet delete, 10,000 by "+by+", 5,000 links", 1, lot, "fleet", args...)); err != nil {
 			return err
 		}
-		if links, err := plane.Links(); err != nil || len(links) > 0 {
+		if links, err := plane.Links().All(); err != nil || len(links) > 0 {
 			return errors.Join(err, fmt.Errorf("%d links are left", len(links)))
 		}
 	}

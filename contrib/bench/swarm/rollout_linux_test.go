@@ -67,7 +67,7 @@ func newRollout(t testing.TB, n, replicas int, interval time.Duration, run func(
 	known, err := operator.DirsOf(r.getenv).OpenPlane("")
 	r.ok(err)
 	for _, m := range r.swarm.Machines {
-		r.ok(known.KeepAddress(m.ID, operator.Address{Value: m.Address().String()}))
+		r.ok(known.Machines().KeepAddress(m.ID, operator.Address{Value: m.Address().String()}))
 	}
 	r.awaitPresent(n)
 	return r

@@ -47,7 +47,7 @@ func NewAgents(t *testing.T) *Agents {
 		a.Machines = append(a.Machines, m)
 	}
 	for _, m := range a.Machines {
-		if err := a.State().SaveLink(t.Context(), operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example"}); err != nil {
+		if err := a.State().Links().Save(t.Context(), operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example"}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -38,7 +38,7 @@ func (w *world) ask(method, path string, body any) (o wire.OrderRecord, err erro
 	if err != nil {
 		return o, err
 	}
-	token, err := p.Session()
+	token, err := p.Login().Session()
 	if err != nil {
 		return o, err
 	}

@@ -257,7 +257,7 @@ func (w *world) client() *planeclient.Client {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	token, err := p.Session()
+	token, err := p.Login().Session()
 	if err != nil {
 		w.t.Fatal(err)
 	}

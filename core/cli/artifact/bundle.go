@@ -90,7 +90,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	}
 	b := artifact.Bundle{PlaneURL: p.URL()}
 	if p.Team() != nil && opts.signersFile == "" {
-		if b.Team, err = p.TeamForMachines(); err != nil {
+		if b.Team, err = p.Lists().ForMachines(); err != nil {
 			return err
 		}
 		b.Signers = b.Team.Keys
@@ -109,7 +109,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
 			return err
 		}
-		if err := p.KeepImageBuild(opts.image, operator.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
+		if err := p.Admissions().KeepImageBuild(opts.image, operator.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
 			return err
 		}
 	}
@@ -158,9 +158,9 @@ func bundleSigners(c *command.Call, file string, p *operator.Plane) ([]wire.Sign
 	if file != "" {
 		return keyring.ReadSigners(c, file)
 	}
-	if p.PublicKey() == "" {
+	if p.Login().PublicKey() == "" {
 		return nil, fault.Usagef("this computer has not stored your public login key").WithHint("log in again, or name the signers with --signers FILE")
 	}
-	keys, _, err := signerfile.Read([]byte(p.PublicKey()))
+	keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
 	return keys, err
 }

@@ -87,7 +87,7 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 				return err
 			}
 			address := order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: key.Recipient()}
-			if err := state.KeepAddress(p.machines[name].id, operator.Address{Name: name, Value: address.String()}); err != nil {
+			if err := state.Machines().KeepAddress(p.machines[name].id, operator.Address{Name: name, Value: address.String()}); err != nil {
 				return err
 			}
 		}

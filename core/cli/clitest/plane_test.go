@@ -201,7 +201,7 @@ func (p *plane) link(ctx context.Context, getenv func(string) string, name, host
 	if err != nil {
 		return err
 	}
-	return st.SaveLink(ctx, operator.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", Manager: "systemd",
+	return st.Links().Save(ctx, operator.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", Manager: "systemd",
 		Last: "ok", At: wire.TimeTextOf(time.Now())})
 }
 

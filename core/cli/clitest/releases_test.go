@@ -116,7 +116,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	if err != nil {
 		return err
 	}
-	return errors.Join(state.KeepAddress(id, operator.Address{Name: name, Value: k.address.String()}), state.KeepMachineKey(id, k.signing.Public()),
+	return errors.Join(state.Machines().KeepAddress(id, operator.Address{Name: name, Value: k.address.String()}), state.Machines().KeepKey(id, k.signing.Public()),
 		p.check(ctx, name, k.checkBody()))
 }
 

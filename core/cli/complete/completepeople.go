@@ -35,7 +35,7 @@ func completeOrders(ctx context.Context, c *command.Call) (found []command.Candi
 		batches, _ := client.Batches(ctx, "")
 		for _, b := range batches {
 			word := b.ID
-			if b.Submitter != p.Person() {
+			if b.Submitter != p.Login().Person() {
 				word = b.Submitter + ":" + word
 			}
 			found = append(found, command.Candidate{Word: word})

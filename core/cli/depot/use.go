@@ -133,7 +133,7 @@ func choose(c *command.Call, plane *operator.Plane, place depot.Location) error 
 	if err := factory.Of(c).Dirs.KeepDepot(place); err != nil {
 		return err
 	}
-	return plane.NoteForTeam(operator.DepotChange)
+	return plane.Changes().Note(operator.DepotChange)
 }
 
 func useForMeetings(ctx context.Context, c *command.Call, place depot.Location, key batch.Key) error {

@@ -57,20 +57,20 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	if order.IsAnnouncement(value) {
 		a, err = renewedAddress(p, m, value)
 	} else {
-		err = p.ForgetMachineKey(m.ID) // the machine may have a new key, or an older agent
+		err = p.Machines().ForgetKey(m.ID) // the machine may have a new key, or an older agent
 	}
 	if err != nil {
 		return err
 	}
 	name := m.Name
 	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // a team signs no name that only the plane has given
-		known, err := p.Address(m.ID)
+		known, err := p.Machines().Address(m.ID)
 		if err != nil {
 			return err
 		}
 		name = known.Name
 	}
-	if err := p.KeepAddress(m.ID, operator.Address{Name: name, Value: a.String()}); err != nil {
+	if err := p.Machines().KeepAddress(m.ID, operator.Address{Name: name, Value: a.String()}); err != nil {
 		return err
 	}
 	_, err = c.Stdout.Printf("%s  %s  accepts orders at this address\n", m.ID, m.Name)
@@ -80,7 +80,7 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 // renewedAddress verifies a machine's announcement of a new key with the address and the signing key that this computer
 // has for it.
 func renewedAddress(p *operator.Plane, m wire.Machine, announcement string) (order.Address, error) {
-	known, err := p.Address(m.ID)
+	known, err := p.Machines().Address(m.ID)
 	if err != nil {
 		return order.Address{}, err
 	}
@@ -93,7 +93,7 @@ func renewedAddress(p *operator.Plane, m wire.Machine, announcement string) (ord
 	if err != nil {
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: %s", err)
 	}
-	key, err := p.MachineKey(m.ID)
+	key, err := p.Machines().Key(m.ID)
 	if err != nil || key == "" {
 		return next, err
 	}

@@ -28,6 +28,6 @@ func loadLinks(c *command.Call) (*operator.Plane, []operator.Link, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	links, err := plane.Links()
+	links, err := plane.Links().All()
 	return plane, links, err
 }

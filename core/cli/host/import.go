@@ -60,7 +60,7 @@ func runImport(ctx context.Context, c *command.Call, opts importOptions) error {
 	}
 
 	added, existed := newLinks(c, links, doc.Links)
-	if err := plane.SaveLinks(ctx, added); err != nil {
+	if err := plane.Links().SaveAll(ctx, added); err != nil {
 		return err
 	}
 	c.Notef("%d links imported, %d existed already", len(added), existed)

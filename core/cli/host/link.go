@@ -61,10 +61,10 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	}
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute())
 	if err == nil && opts.local {
-		err = p.DropTeamChanges(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
+		err = p.Changes().Drop(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
 	}
 	if err == nil && !opts.local && l.Name == opts.machine {
-		err = p.NoteName(m.ID, l.Name)
+		err = p.Changes().NoteName(m.ID, l.Name)
 	}
 	return c.Show(view.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)

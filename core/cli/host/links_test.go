@@ -34,7 +34,7 @@ func TestLinksFromOldURLAreImported(t *testing.T) {
 func TestExportedLinksCanBeImported(t *testing.T) {
 	a := inprocess.NewPlane(t)
 	link := operator.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, Last: "ok", At: "2026-01-02T03:04:05Z"}
-	if err := a.State().SaveLink(t.Context(), link); err != nil {
+	if err := a.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
 	doc, _, exit := a.Run("host", "export")
@@ -50,7 +50,7 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 		t.Fatal(exit, errOut)
 	}
 	link.Last, link.At = "", ""
-	if links, _ := b.State().Links(); len(links) != 1 || links[0].Host != link.Host || links[0].Last != "" {
+	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].Last != "" {
 		t.Error(links)
 	}
 	if _, errOut, _ := b.RunWithInput(doc, "host", "import"); !strings.Contains(errOut, "0 links imported, 1 existed already") {
@@ -82,7 +82,7 @@ func TestImportWritesLinksOnce(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	_, errOut, _ := f.RunWithInput(string(text), "host", "import")
 	runtime.ReadMemStats(&after)
-	if links, _ := f.State().Links(); len(links) != n || after.Mallocs-before.Mallocs > 200*n {
+	if links, _ := f.State().Links().All(); len(links) != n || after.Mallocs-before.Mallocs > 200*n {
 		t.Errorf("%d links, %d allocations: %s", len(links), after.Mallocs-before.Mallocs, errOut)
 	}
 }
@@ -90,17 +90,17 @@ func TestImportWritesLinksOnce(t *testing.T) {
 func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	link := operator.Link{Machine: inprocess.IDGone, Name: "web-1", Host: "web", DataDir: "/data"}
-	if err := p.State().SaveLink(t.Context(), link); err != nil {
+	if err := p.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
 	export, _, _ := p.Run("host", "export")
 	file := filepath.Join(t.TempDir(), "links.json")
 	link.Machine = clitest.IDWeb
-	if err := errors.Join(os.WriteFile(file, []byte(export), 0o600), p.State().SaveLink(t.Context(), link)); err != nil {
+	if err := errors.Join(os.WriteFile(file, []byte(export), 0o600), p.State().Links().Save(t.Context(), link)); err != nil {
 		t.Fatal(err)
 	}
 	_, errOut, exit := p.Run("host", "import", file)
-	if links, _ := p.State().Links(); exit != 0 || len(links) != 1 || links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is not imported") {
+	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 || links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is not imported") {
 		t.Error(exit, errOut, links)
 	}
 }

@@ -42,5 +42,5 @@ func runUnlink(ctx context.Context, c *command.Call, opts unlinkOptions) error {
 	if !found {
 		return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %q", opts.machine)
 	}
-	return plane.RemoveLinks(ctx, l.Machine)
+	return plane.Links().Remove(ctx, l.Machine)
 }

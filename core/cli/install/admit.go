@@ -293,21 +293,21 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 		if deleteErr != nil {
 			return admissionDoc{}, fault.Of(err).WithHint("the admission is useless without its file; to withdraw it, run: fleet delete %s", file.Machine)
 		}
-		return admissionDoc{}, errors.Join(err, p.ForgetMachines(ctx, file.Machine))
+		return admissionDoc{}, errors.Join(err, p.Machines().Forget(ctx, file.Machine))
 	}
 	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, wire.RefTo(file.Machine, n.name)}, nil
 }
 
 // store writes the file last, so that no machine can join before this computer is able to open its address.
 func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener join.Opener, labels map[string]string) error {
-	if err := p.NoteFirstLabels(file.Machine, labels); err != nil {
+	if err := p.Changes().NoteFirstLabels(file.Machine, labels); err != nil {
 		return err
 	}
-	if err := p.KeepAdmission(file.Machine, operator.Admission(opener)); err != nil {
+	if err := p.Admissions().Keep(file.Machine, operator.Admission(opener)); err != nil {
 		return err
 	}
 	// The stored name keeps the plane from exchanging the names of machines (R37).
-	if err := p.KeepAddress(file.Machine, operator.Address{Name: file.Name}); err != nil {
+	if err := p.Machines().KeepAddress(file.Machine, operator.Address{Name: file.Name}); err != nil {
 		return err
 	}
 	if err := addOneTimeKeys(p, file); err != nil {
@@ -325,7 +325,7 @@ func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener 
 
 // addOneTimeKeys lets every member of a team give orders to the machine, also without this computer (R7).
 func addOneTimeKeys(p *operator.Plane, file *join.Admission) (err error) {
-	if !p.SharesAdmissions() {
+	if !p.Admissions().AreShared() {
 		return nil
 	}
 	file.OneTime, err = join.NewOneTime()
@@ -336,12 +336,12 @@ func addOneTimeKeys(p *operator.Plane, file *join.Admission) (err error) {
 	if err != nil {
 		return err
 	}
-	return p.NoteOneTimeKeys(file.Machine, public)
+	return p.Admissions().NoteOneTimeKeys(file.Machine, public)
 }
 
 // loginPublicKey returns the key with which the person logged in, in the format of authorized_keys.
 func loginPublicKey(p *operator.Plane) (string, error) {
-	key := p.PublicKey()
+	key := p.Login().PublicKey()
 	if key == "" {
 		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "this computer has not stored your public login key").WithHint("fleet login %s", command.Quote(p.URL()))
 	}
@@ -351,11 +351,11 @@ func loginPublicKey(p *operator.Plane) (string, error) {
 // refuseKnown returns an error unless the ID that the plane gave a new machine is new to this computer. Otherwise the
 // plane could send the orders of a known machine to the new one (R37).
 func refuseKnown(p *operator.Plane, machine string) error {
-	address, err := p.Address(machine)
+	address, err := p.Machines().Address(machine)
 	if err != nil {
 		return err
 	}
-	links, err := p.Links()
+	links, err := p.Links().All()
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func newJoinPlane(t *testing.T) *joinPlane {
 	if p.state, err = operator.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.state.KeepKey(t.Context(), clitest.LoginKey); err != nil {
+	if err := p.state.Login().KeepKey(t.Context(), clitest.LoginKey); err != nil {
 		t.Fatal(err)
 	}
 	return p

@@ -143,12 +143,12 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		return longCodeUnsupported(code)
 	}
 	if err == nil {
-		err = p.NoteFirstLabels(did.Machine, n.labels)
+		err = p.Changes().NoteFirstLabels(did.Machine, n.labels)
 		if err == nil && n.name != "" && refuseKnown(p, did.Machine) == nil {
-			err = p.NoteName(did.Machine, n.name)
+			err = p.Changes().NoteName(did.Machine, n.name)
 		}
 		shared.keepAddress(c, p, did.Machine, n.name)
-		err = cmp.Or(err, p.EndApproval(code.Short))
+		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, plane.Client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}

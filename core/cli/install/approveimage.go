@@ -248,7 +248,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 	sendListAndReleases(ctx, a.plane, &a.catchUp, machines)
 	for _, code := range codes {
 		if ctx.Err() == nil { // otherwise a repetition leaves the orders
-			err = cmp.Or(err, a.plane.Plane.EndApproval(code))
+			err = cmp.Or(err, a.plane.Plane.Admissions().EndApproval(code))
 		}
 	}
 	a.awaitChecks(ctx)
@@ -261,7 +261,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	}
 	p := a.plane.Plane
 	code := one.Code().Short
-	if err := p.BeginApproval(code, operator.Approval{Name: one.name, Request: one.sealed, Labels: one.labels, Replaces: one.old, Moved: one.moved}); err != nil {
+	if err := p.Admissions().BeginApproval(code, operator.Approval{Name: one.name, Request: one.sealed, Labels: one.labels, Replaces: one.old, Moved: one.moved}); err != nil {
 		return "", err
 	}
 	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -276,17 +276,17 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		err = checkAdmitted(p, one, answer)
 	}
 	if err != nil && isRefusal(err) {
-		err = cmp.Or(p.EndApproval(code), err)
+		err = cmp.Or(p.Admissions().EndApproval(code), err)
 	}
 	if err != nil {
 		return "", err
 	}
-	err = p.NoteFirstLabels(answer.Machine, one.newcomer.labels)
+	err = p.Changes().NoteFirstLabels(answer.Machine, one.newcomer.labels)
 	if err == nil {
-		err = p.KeepMachineKey(answer.Machine, one.Signing)
+		err = p.Machines().KeepKey(answer.Machine, one.Signing)
 	}
 	if err == nil { // without its labels, the machine must get no order
-		err = p.KeepAddress(answer.Machine, operator.Address{Name: one.name, Value: one.Address.String()})
+		err = p.Machines().KeepAddress(answer.Machine, operator.Address{Name: one.name, Value: one.Address.String()})
 	}
 	if err != nil {
 		return "", fault.Of(err).WithHint("the machine is admitted; when this computer can record that, repeat the command")
@@ -306,8 +306,8 @@ func checkAdmitted(p *operator.Plane, one choice, answer wire.AdmitAnswer) error
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane has this installation already, as %q", answer.Machine).
 			WithHint("unless a colleague has just approved it, the image was copied from a machine that had booted")
 	}
-	if known, err := p.Address(answer.Machine); err == nil && one.begun != nil && known.Value == one.Address.String() {
-		return p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeAddress, Subject: answer.Machine})
+	if known, err := p.Machines().Address(answer.Machine); err == nil && one.begun != nil && known.Value == one.Address.String() {
+		return p.Changes().Note(operator.TeamChange{Kind: operator.ChangeAddress, Subject: answer.Machine})
 	}
 	return refuseKnown(p, answer.Machine)
 }

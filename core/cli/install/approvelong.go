@@ -47,13 +47,13 @@ func (x exchange) begin(p *operator.Plane, code join.Code, name string) error {
 	if x.sealedSigner == nil {
 		return nil
 	}
-	return p.BeginApproval(code.Short, operator.Approval{Name: name, Address: x.address.String()})
+	return p.Admissions().BeginApproval(code.Short, operator.Approval{Name: name, Address: x.address.String()})
 }
 
 // withBegunApproval says how to finish an interrupted approval of a code that no longer waits. Only the lost answer had
 // the machine's ID, so the person names the machine.
 func withBegunApproval(p *operator.Plane, code join.Code, err error) error {
-	all, _ := p.BegunApprovals() // they only improve the hint
+	all, _ := p.Admissions().BegunApprovals() // they only improve the hint
 	begun := all[code.Short]
 	if begun.Address == "" || fault.Of(err).Exit != fault.NotFound {
 		return err
@@ -68,12 +68,12 @@ func (x exchange) keepAddress(c *command.Call, p *operator.Plane, machine, name 
 		return
 	}
 	address := operator.Address{Name: name, Value: x.address.String()}
-	known, err := p.Address(machine)
+	known, err := p.Machines().Address(machine)
 	if err == nil && known.Value != address.Value { // the same installation can be approved twice
 		err = refuseKnown(p, machine)
 	}
 	if err == nil {
-		err = p.KeepAddress(machine, address)
+		err = p.Machines().KeepAddress(machine, address)
 	}
 	if err != nil {
 		c.Notef("cannot store the machine's address for orders: %s", err)

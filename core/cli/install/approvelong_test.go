@@ -35,7 +35,7 @@ func (p *joinPlane) waits() join.Code {
 
 func (p *joinPlane) wantAddress(machine, want string) {
 	p.t.Helper()
-	got, err := p.state.Address(machine)
+	got, err := p.state.Machines().Address(machine)
 	if err != nil || got.Value != want {
 		p.t.Errorf("the stored address is %q, %v; want %q", got.Value, err, want)
 	}
@@ -59,7 +59,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 	p := newJoinPlane(t)
 	vault := wire.NewMachineID()
-	if err := p.state.KeepAddress(vault, operator.Address{Value: "the address of the vault"}); err != nil {
+	if err := p.state.Machines().KeepAddress(vault, operator.Address{Value: "the address of the vault"}); err != nil {
 		t.Fatal(err)
 	}
 	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})

@@ -55,10 +55,10 @@ func checkNaming(name string, labels map[string]string) error {
 
 // noteGivenName tells the team that the person has chosen the name of an installed machine, or accepts it with --with-each.
 func noteGivenName(p *operator.Plane, m *wire.Machine, o install.Options, withEach bool) error {
-	entry, err := p.TeamEntry(m.ID)
+	entry, err := p.Entries().Get(m.ID)
 	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
 	if err != nil || o.Name != m.Name && !accepted {
 		return err
 	}
-	return p.NoteName(m.ID, m.Name)
+	return p.Changes().NoteName(m.ID, m.Name)
 }

@@ -113,7 +113,7 @@ func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options)
 		}
 		m.Labels = now.Labels
 	}
-	return append(name, labels...), r.plane.NoteLabels(m.ID, wire.LabelRequest{Set: o.Labels})
+	return append(name, labels...), r.plane.Changes().NoteLabels(m.ID, wire.LabelRequest{Set: o.Labels})
 }
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only

@@ -49,7 +49,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	}
 	switch {
 	case !replace && len(taken) == 0:
-		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.CheckNameIsFree("", name))
+		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
 	case !replace && taken[0].Admission != nil:
 		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "%s", taken[0]).
 			WithHint("its admission is not used; if nobody has the file, withdraw it with fleet delete %s, or use --replace", command.Quote(taken[0].ID))
@@ -95,7 +95,7 @@ func isSetting(key string) bool {
 // inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
 // them, so in a team they never come from the plane (R48).
 func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map[string]string, error) {
-	known, err := plane.Plane.Address(old.ID)
+	known, err := plane.Plane.Machines().Address(old.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,7 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map
 	labels := map[string]string{}
 	maps.Copy(labels, old.Labels)
 	if plane.Plane.Team().Mode().HasChain() {
-		entry, err := plane.Plane.TeamEntry(old.ID)
+		entry, err := plane.Plane.Entries().Get(old.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -156,7 +156,7 @@ func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
 	for _, key := range n.moved {
 		changes = append(changes, key+"-")
 	}
-	err := plane.Plane.NoteLabels(n.old, req) // the entry decides about releases, so it comes first
+	err := plane.Plane.Changes().NoteLabels(n.old, req) // the entry decides about releases, so it comes first
 	if err == nil {
 		_, err = plane.Label(ctx, n.old, req)
 	}

@@ -61,7 +61,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 		if _, err := r.client.Delete(ctx, old.ID); err != nil {
 			return fmt.Errorf("%s is admitted, but fleet cannot delete the old machine %s: %w", m.ID, old.ID, err)
 		}
-		if err := r.plane.ForgetMachines(ctx, old.ID); err != nil {
+		if err := r.plane.Machines().Forget(ctx, old.ID); err != nil {
 			return err
 		}
 		notef("deleted the old machine %s", old.ID)

@@ -50,7 +50,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
-		if err := o.Plane.ForgetMachines(ctx, m.ID); err != nil {
+		if err := o.Plane.Machines().Forget(ctx, m.ID); err != nil {
 			o.Progress.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
 		}
 		o.Progress.Notef("%s: deleted at the plane", m.Label())

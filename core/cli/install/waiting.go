@@ -56,7 +56,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	if err != nil {
 		return waitingCopies{}, err
 	}
-	entries, err := p.TeamEntries()
+	entries, err := p.Entries().All()
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -64,7 +64,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	if err != nil {
 		return waitingCopies{}, err
 	}
-	begun, err := p.BegunApprovals()
+	begun, err := p.Admissions().BegunApprovals()
 	if err != nil {
 		return waitingCopies{}, err
 	}

@@ -78,7 +78,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 	}
 	replaced := map[string]bool{}
 	for _, m := range machines {
-		entry, _ := plane.TeamEntry(m.ID) // a restored plane can lack the label
+		entry, _ := plane.Entries().Get(m.ID) // a restored plane can lack the label
 		replaced[m.ID] = rows[m.ID].Labels[naming.ReplacedLabel] != "" || entry.Labels[naming.ReplacedLabel] != ""
 	}
 	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
@@ -159,9 +159,9 @@ func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (
 
 // onlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
 func (d *deletion) onlyInTeam(ctx context.Context, idOrName string) (entry operator.TeamEntry, found bool) {
-	entries, _ := d.plane.TeamEntries() // the caller has an error already
+	entries, _ := d.plane.Entries().All() // the caller has an error already
 	entries = slices.DeleteFunc(entries, func(e operator.TeamEntry) bool { return e.ID != idOrName && e.Name != idOrName })
-	if len(entries) != 1 || d.plane.Team() == nil || d.plane.HasLimitedKey() {
+	if len(entries) != 1 || d.plane.Team() == nil || d.plane.Login().HasLimitedKey() {
 		return entry, false
 	}
 	_, err := d.client.Machine(ctx, entries[0].ID)
@@ -194,7 +194,7 @@ func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
 	if !errors.As(err, &gone) {
 		return nil
 	}
-	return p.ForgetMachines(ctx, gone.Deleted.Machine)
+	return p.Machines().Forget(ctx, gone.Deleted.Machine)
 }
 
 // unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
@@ -207,7 +207,7 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []lookup.Mac
 	for i, m := range machines {
 		ids[i] = m.ID
 	}
-	if err := p.ForgetMachines(ctx, ids...); err != nil {
+	if err := p.Machines().Forget(ctx, ids...); err != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
 			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
 	}

@@ -15,7 +15,7 @@ import (
 func TestDeleteRemovesLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	for _, id := range []string{clitest.IDWeb, inprocess.IDGone} {
-		if err := p.State().SaveLink(t.Context(), operator.Link{Machine: id, Name: "x" + id[:3], Host: "h"}); err != nil {
+		if err := p.State().Links().Save(t.Context(), operator.Link{Machine: id, Name: "x" + id[:3], Host: "h"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -26,7 +26,7 @@ func TestDeleteRemovesLink(t *testing.T) {
 	if _, errOut, exit := p.Run("delete", inprocess.IDGone); exit != fault.NotFound || !strings.Contains(errOut, "was deleted at") {
 		t.Fatal(exit, errOut)
 	}
-	if links, err := p.State().Links(); err != nil || len(links) != 0 {
+	if links, err := p.State().Links().All(); err != nil || len(links) != 0 {
 		t.Error(links, err)
 	}
 }

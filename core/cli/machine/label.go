@@ -103,7 +103,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 
 // noteEarlier keeps the labels that a machine's first signed label would void.
 func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) error {
-	entry, err := l.plane.TeamEntry(one.ID)
+	entry, err := l.plane.Entries().Get(one.ID)
 	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.GivenLabels()) > 0 {
 		return err
 	}
@@ -118,7 +118,7 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outco
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if err := l.plane.NoteLabels(one.ID, l.req); err != nil {
+	if err := l.plane.Changes().NoteLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
 	if err := l.noteEarlier(one, m.Labels); err != nil {

@@ -46,13 +46,13 @@ func useEntries(c *command.Call, p *operator.Plane, machines []wire.Machine) err
 	var disputed, unsigned []string
 	for i := range machines {
 		m := &machines[i]
-		entry, err := p.TeamEntry(m.ID)
+		entry, err := p.Entries().Get(m.ID)
 		if err != nil {
 			return err
 		}
 		m.Name = cmp.Or(entry.Name, m.Name)
 		unconfirmed := entry.HasOwnName() || entry.ID != "" && entry.Name == ""
-		if unconfirmed || p.CheckNameIsFree(m.ID, m.Name) != nil {
+		if unconfirmed || p.Entries().CheckNameIsFree(m.ID, m.Name) != nil {
 			m.Name = m.ID
 		}
 		switch signed := entry.GivenLabels(); {

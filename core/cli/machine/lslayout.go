@@ -44,7 +44,7 @@ func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	links, err := p.Links()
+	links, err := p.Links().All()
 	by := make(map[string]operator.Link, len(links))
 	for _, l := range links {
 		by[l.Machine] = l

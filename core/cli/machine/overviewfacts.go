@@ -99,12 +99,12 @@ func (s *survey) readTeam(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	unsaved, err := s.plane.TeamChanges()
+	unsaved, err := s.plane.Changes().All()
 	if err != nil {
 		return err
 	}
 	dirs := factory.Of(s.call).Dirs
-	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.FollowsDepot() && isInGit(v.Dir), ExchangeErr: factory.Of(s.call).ExchangeError(),
+	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.Membership().FollowsDepot() && isInGit(v.Dir), ExchangeErr: factory.Of(s.call).ExchangeError(),
 		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
 	for _, former := range v.List.Former {
 		if former.At.After(s.Team.LastRemoval) {
@@ -136,7 +136,7 @@ func (s *survey) readMachines(ctx context.Context) {
 			if m.Name != "" {
 				words = append(words, m.Name)
 			}
-			link, _, _ := s.plane.Link(m.ID)
+			link, _, _ := s.plane.Links().Get(m.ID)
 			s.Hosts[m.ID] = link.Host
 		}
 		switch {
@@ -192,7 +192,7 @@ func (s *survey) readReleases(ctx context.Context) {
 }
 
 func (s *survey) readImages(ctx context.Context) {
-	s.Approvals, _ = s.plane.BegunApprovals() // fleet approve reports a damaged record
+	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record
 	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
 		files, err := joinfiles.Find(ctx, s.session(), s.client)
@@ -201,7 +201,7 @@ func (s *survey) readImages(ctx context.Context) {
 		}
 		s.Outdated = files.Outdated()
 		if len(s.Outdated.Images) > 0 {
-			s.ImageBuild = s.plane.ImageBuild(s.Outdated.Images[0])
+			s.ImageBuild = s.plane.Admissions().ImageBuild(s.Outdated.Images[0])
 		}
 	}
 }

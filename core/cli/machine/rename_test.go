@@ -10,11 +10,11 @@ import (
 
 func TestRenameChangesLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
-	p.State().SaveLink(t.Context(), operator.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "h"})
+	p.State().Links().Save(t.Context(), operator.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "h"})
 	if _, errOut, exit := p.Run("rename", "web-1", "web-9"); exit != 0 {
 		t.Fatal(errOut)
 	}
-	if links, _ := p.State().Links(); len(links) != 1 || links[0].Name != "web-9" {
+	if links, _ := p.State().Links().All(); len(links) != 1 || links[0].Name != "web-9" {
 		t.Error(links)
 	}
 }

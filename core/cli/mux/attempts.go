@@ -45,7 +45,7 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	if err != nil {
 		return
 	}
-	link, linked, _ := p.Link(h.Machine)
+	link, linked, _ := p.Links().Get(h.Machine)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, pending := l.gathered[h.Plane][h.Machine]
@@ -82,7 +82,7 @@ func (l *attemptLog) write() {
 	for plane, attempts := range l.gathered {
 		p, err := l.env.linksOf(plane)
 		if err == nil {
-			err = p.RecordAttempts(context.Background(), attempts) // the write has its own deadline
+			err = p.Links().RecordAttempts(context.Background(), attempts) // the write has its own deadline
 		}
 		if err != nil {
 			l.env.Notef("%v", err)

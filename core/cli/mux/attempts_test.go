@@ -25,7 +25,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 		links = append(links, operator.Link{Machine: fmt.Sprint("m_", i)})
 	}
 	recorded := func() (n int) {
-		stored, _ := p.Links()
+		stored, _ := p.Links().All()
 		for _, l := range stored {
 			if l.Last == "unreachable" {
 				n++
@@ -34,7 +34,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 		return n
 	}
 	for private, atOnce := range map[bool]int{true: 0, false: 1} {
-		if err := p.SaveLinks(t.Context(), links); err != nil {
+		if err := p.Links().SaveAll(t.Context(), links); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Test(t, func(t *testing.T) {

@@ -122,7 +122,7 @@ func (u *autoUpdater) open(m server.Upkept) (*install.Env, operator.Link, error)
 	if err != nil {
 		return nil, operator.Link{}, err
 	}
-	link, found, err := links.Link(m.Hello.Machine)
+	link, found, err := links.Links().Get(m.Hello.Machine)
 	if err == nil && !found {
 		err = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Hello.Machine)
 	}

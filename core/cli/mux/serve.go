@@ -260,7 +260,7 @@ func (e *muxEnv) recordAddress(plane, machine string, id wire.Identity) {
 	if err != nil {
 		return
 	}
-	if _, err := p.LearnAddress(machine, id); err != nil {
+	if _, err := p.Machines().LearnAddress(machine, id); err != nil {
 		e.Notef("cannot record the order address: %v", err)
 	}
 }

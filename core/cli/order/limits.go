@@ -25,8 +25,8 @@ import (
 func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) error {
 	p := client.Plane
 	isJob := c.WantsJSON() || factory.Of(c).Identity.Job != nil || factory.Of(c).Identity.HasToken()
-	hasLatestList := p.FollowsDepot() && factory.Of(c).ExchangeError() == nil
-	if isJob || !hasLatestList || !p.HasLimitedKey() {
+	hasLatestList := p.Membership().FollowsDepot() && factory.Of(c).ExchangeError() == nil
+	if isJob || !hasLatestList || !p.Login().HasLimitedKey() {
 		return nil
 	}
 	public, err := client.Batches.Key.PublicKey()
@@ -38,7 +38,7 @@ func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) err
 		return nil
 	}
 	mayCount := func(m lookup.Machine) bool {
-		address, _ := p.Address(m.ID) // the submission reports a missing address
+		address, _ := p.Machines().Address(m.ID) // the submission reports a missing address
 		return address.Value == "" || key.CountsOn(address.Value)
 	}
 	allowed := remedy.Look("your key allows " + signerfile.DescribeWork(key.Signer))

@@ -200,30 +200,30 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	if err != nil {
 		return nil, explainAtSetup(err, invite.Servers)
 	}
-	if known != nil && known.Person() != "" && known.Person() != answer.Person {
+	if known != nil && known.Login().Person() != "" && known.Login().Person() != answer.Person {
 		// Warn if the account has changed: anybody can add someone else's public key to their own account.
-		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Person())
+		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Login().Person())
 	}
 	saved, err := factory.Of(c).Dirs.SaveLogin(ctx, url, roots, fp, answer)
 	if err != nil {
 		return nil, err
 	}
-	if err := saved.KeepKey(ctx, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey())))); err != nil {
+	if err := saved.Login().KeepKey(ctx, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey())))); err != nil {
 		return nil, err
 	}
-	if known != nil && known.Person() != answer.Person {
+	if known != nil && known.Login().Person() != answer.Person {
 		// Another person's session must not stay on this computer.
-		if err := saved.EndSessions(ctx); err != nil {
-			c.Notef("cannot end the login session of %s: %s; fleet logout tries again", known.Person(), fault.Of(err).Msg)
+		if err := saved.Login().EndSessions(ctx); err != nil {
+			c.Notef("cannot end the login session of %s: %s; fleet logout tries again", known.Login().Person(), fault.Of(err).Msg)
 		}
 	}
-	if named := opts.KeyFile; named != "" || known == nil || known.Key() != fp {
+	if named := opts.KeyFile; named != "" || known == nil || known.Login().Key() != fp {
 		if named != "" {
 			if named, err = filepath.Abs(named); err != nil {
 				return nil, err
 			}
 		}
-		if err := saved.SetKeyFile(named); err != nil {
+		if err := saved.Login().SetKeyFile(named); err != nil {
 			return nil, err
 		}
 	}

@@ -30,11 +30,11 @@ func runLogout(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := plane.Logout(ctx); err != nil {
+	if err := plane.Login().End(ctx); err != nil {
 		return err
 	}
 	sharedErr := closeSharedConnections(ctx, c, plane.URL())
-	if err := plane.EndSessions(ctx); err != nil {
+	if err := plane.Login().EndSessions(ctx); err != nil {
 		f := fault.Of(err)
 		return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", err).
 			WithHint("the login session stays valid for up to 12 hours; to end it, run fleet logout again")

@@ -42,7 +42,7 @@ func lacksTeam(c *command.Call, err error) bool {
 		return false
 	}
 	p, err := factory.Of(c).Plane()
-	return factory.Of(c).Identity.HasToken() || err == nil && p.HasLimitedKey()
+	return factory.Of(c).Identity.HasToken() || err == nil && p.Login().HasLimitedKey()
 }
 
 // listReported prints the versions that machines have reported to the plane.

@@ -167,10 +167,10 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 		if err != nil {
 			return nil, err
 		}
-		if p.PublicKey() == "" {
+		if p.Login().PublicKey() == "" {
 			return nil, fault.Usagef("--key is missing, and this computer does not know your login key")
 		}
-		keys, _, err := signerfile.Read([]byte(p.PublicKey()))
+		keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
 		return keys, err
 	}
 	var b []byte

@@ -114,10 +114,10 @@ func addKeyAtPlane(ctx context.Context, c *command.Call, key wire.Signer) error 
 	if err != nil {
 		return err
 	}
-	me, err := client.Person(ctx, p.Person())
+	me, err := client.Person(ctx, p.Login().Person())
 	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
 		return err
 	}
-	_, err = client.AddKey(ctx, p.Person(), key.Key)
+	_, err = client.AddKey(ctx, p.Login().Person(), key.Key)
 	return err
 }

@@ -19,7 +19,7 @@ const maxAsked = 16
 // fetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
 // A party that does not answer causes only a note. The editor verifies each list.
 func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey string) error {
-	inForce, _ := p.TeamLists() // without lists, the directory needs its repair first
+	inForce, _ := p.Lists().InForce() // without lists, the directory needs its repair first
 	if inForce == nil {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 }
 
 func (f *fetch) fromMachines(ctx context.Context) error {
-	links, err := f.plane.Links()
+	links, err := f.plane.Links().All()
 	if err != nil || len(links) == 0 {
 		return err
 	}

@@ -93,9 +93,9 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	for _, p := range planes {
 		if opts.keepMachines {
-			err = p.ForgetTeamKeepingMachines()
+			err = p.Membership().ForgetKeepingMachines()
 		} else {
-			err = p.ForgetTeam(ctx)
+			err = p.Membership().Forget(ctx)
 		}
 		if err != nil {
 			return err
@@ -118,7 +118,7 @@ func goBack(ctx context.Context, c *command.Call, v *teamdir.View, planes []*ope
 		return nil, err
 	}
 	for _, p := range planes {
-		if err := p.ReturnToMachines(ctx, earlier.All()); err != nil {
+		if err := p.Membership().ReturnToMachines(ctx, earlier.All()); err != nil {
 			return nil, err
 		}
 	}
@@ -133,7 +133,7 @@ func forgottenDir(c *command.Call, typed string) (string, error) {
 	var choice operator.TeamChoice
 	p, err := factory.Of(c).Dirs.OpenPlane(cmdflags.GlobalsOf(c).Plane)
 	if err == nil {
-		choice, err = p.TeamChoice()
+		choice, err = p.Membership().Choice()
 	}
 	if errors.Is(err, operator.ErrNoPlane) || err == nil && choice.Dir == "" {
 		return "", fault.New(fault.NotFound, "no_team", "this computer has chosen no team").WithSteps(remedy.Remove("if FLEET_TEAM has named one, run", "team", "forget", "DIR").

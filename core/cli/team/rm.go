@@ -100,7 +100,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	wasConfined := isConfined(p.Team(), opts.Name)
-	entries, _ := p.TeamEntries() // nothing may hold up a removal, and fleet names the labels that still differ
+	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
 		return opts.explainRefusedSince(err)

@@ -141,7 +141,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 			return err
 		}
 		c.Notef("withdrew the unused admission of %s", view.MachineName(m.Name, m.ID))
-		if err := p.ForgetMachines(ctx, m.ID); err != nil {
+		if err := p.Machines().Forget(ctx, m.ID); err != nil {
 			return err
 		}
 	}
@@ -158,7 +158,7 @@ func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, befo
 	if connectErr == nil {
 	}
 	for _, was := range before {
-		entry, err := p.TeamEntry(was.ID)
+		entry, err := p.Entries().Get(was.ID)
 		if err != nil || entry.ID == "" || maps.Equal(entry.GivenLabels(), was.GivenLabels()) {
 			continue
 		}

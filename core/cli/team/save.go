@@ -49,8 +49,8 @@ func (opts *saveOptions) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if opts.discard {
-		changes, readErr := p.TeamChanges()
-		err = cmp.Or(readErr, p.DropTeamChanges(changes...))
+		changes, readErr := p.Changes().All()
+		err = cmp.Or(readErr, p.Changes().Drop(changes...))
 	} else {
 		err = opts.save(ctx, c, p)
 	}
@@ -99,7 +99,7 @@ func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (
 
 // learnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
 func learnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
-	ids := p.Admitted()
+	ids := p.Admissions().Admitted()
 	if len(ids) == 0 {
 		return
 	}

@@ -80,7 +80,7 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 		}
 	}
 	doc.Machines = len(slices.DeleteFunc(machines, func(m teamdir.Machine) bool { return m.Deleted }))
-	unsaved, err := p.TeamChanges()
+	unsaved, err := p.Changes().All()
 	if err != nil {
 		return doc, err
 	}

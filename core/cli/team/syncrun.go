@@ -95,12 +95,12 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 
 // newRun returns a run that has no machines yet.
 func (opts *syncOptions) newRun(c *command.Call, p *operator.Plane) (*syncRun, error) {
-	list, err := p.TeamForMachines()
+	list, err := p.Lists().ForMachines()
 	if err != nil {
 		return nil, err
 	}
 	list.TakeOver = opts.TakeOver
-	inForce, err := p.TeamLists()
+	inForce, err := p.Lists().InForce()
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func (opts *syncOptions) newRun(c *command.Call, p *operator.Plane) (*syncRun, e
 func (s *syncRun) withoutPlane(ctx context.Context) {
 	selection := s.selection
 	var machines []lookup.Machine
-	links, err := s.plane.Links()
+	links, err := s.plane.Links().All()
 	if selection.All() {
 		for _, l := range links {
 			machines = append(machines, lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l})
@@ -214,7 +214,7 @@ func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.begun = true
 	s.depotErr = s.sendToDepot(ctx)
 	if s.selection.All() && s.List.AuthorizedKeys != s.hadLogins {
-		return s.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.List.AuthorizedKeys})
+		return s.plane.Changes().Note(operator.TeamChange{Kind: operator.ChangeLogins, On: s.List.AuthorizedKeys})
 	}
 	return nil
 }
@@ -377,7 +377,7 @@ func (s *syncRun) orderWith(text []byte) upkeep.Order {
 
 func (s *syncRun) difference(id string) string {
 	list, report := s.List, s.reports[id]
-	address, _ := s.plane.Address(id) // without it, the preview names all keys
+	address, _ := s.plane.Machines().Address(id) // without it, the preview names all keys
 	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
 		return address.Value != "" && !key.CountsOn(address.Value) && !isReported

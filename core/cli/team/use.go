@@ -101,15 +101,15 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 		if err := team.Redeem(ctx, factory.TeamSession(c, p, ""), invited); err != nil {
 			return err
 		}
-	} else if p.FollowsDepot() {
+	} else if p.Membership().FollowsDepot() {
 		factory.Of(c).Fetch(p)
 		v = p.Team()
 	}
 	next := ""
-	switch _, key := v.Holder(p.Key()); {
-	case p.Key() == "":
+	switch _, key := v.Holder(p.Login().Key()); {
+	case p.Login().Key() == "":
 	case key == nil:
-		next = "Your key " + p.Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
+		next = "Your key " + p.Login().Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
 	case !key.Limited && !v.Behind && !v.WithholdsList():
 		if err := team.AddComputer(ctx, factory.TeamSession(c, p, "")); err != nil {
 			return err
@@ -171,7 +171,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 
 // hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.
 func hasSession(ctx context.Context, p *operator.Plane) bool {
-	token, err := p.Session()
+	token, err := p.Login().Session()
 	if err != nil {
 		return false
 	}

@@ -77,7 +77,7 @@ func removePin(ctx context.Context, e *env.Env, place hostkey.Server) error {
 		return nil
 	}
 	if planeErr == nil && p.Team() != nil {
-		if err := p.NoteForTeam(pinChange(place)); err != nil {
+		if err := p.Changes().Note(pinChange(place)); err != nil {
 			return err
 		}
 		if err := team.Save(ctx, factory.TeamSession(e.Call, p, "")); err != nil {

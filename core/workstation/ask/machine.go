@@ -24,22 +24,22 @@ func FindAtPlane(client *planeclient.Client) fanout.Find {
 // Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
 // the machine's SSH link and its saved address for orders.
 func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
-	if err := p.CheckNameIsFree(id, name); err != nil {
+	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
 		return wire.Machine{}, err
 	}
 	m, err := client.Rename(ctx, id, name)
 	if err != nil {
 		return m, err
 	}
-	if err := p.NoteName(id, name); err != nil {
+	if err := p.Changes().NoteName(id, name); err != nil {
 		return m, err
 	}
-	if err := p.UpdateLink(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
+	if err := p.Links().Update(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
 		return m, err
 	}
-	if a, err := p.Address(id); err == nil && a.Name != "" {
+	if a, err := p.Machines().Address(id); err == nil && a.Name != "" {
 		a.Name = name
-		return m, p.KeepAddress(id, a)
+		return m, p.Machines().KeepAddress(id, a)
 	}
 	return m, nil
 }

@@ -63,6 +63,6 @@ func (n Namesake) Advice() string {
 // KnownLinks loads this computer's SSH links for Namesakes. Errors are ignored, because the links are optional.
 // They add detail to a warning and help to recognize a reinstall.
 func KnownLinks(p *operator.Plane) []operator.Link {
-	links, _ := p.Links()
+	links, _ := p.Links().All()
 	return links
 }

@@ -38,7 +38,7 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 	if m.LeftOut != nil {
 		return order.Address{}, m.LeftOut
 	}
-	known, err := c.Plane.Address(m.ID)
+	known, err := c.Plane.Machines().Address(m.ID)
 	if err != nil {
 		return order.Address{}, err
 	}
@@ -76,7 +76,7 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 		visit.Text = "only if that does not help, " + visit.Text
 		missing = missing.WithSteps(remedy.Fix("ask the person who admitted the machine to run", "team", "save", "--all"), visit)
 	}
-	return order.Address{}, c.Plane.OrPull(missing)
+	return order.Address{}, c.Plane.Membership().OrPull(missing)
 }
 
 // fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
@@ -88,14 +88,14 @@ func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known opera
 	if err != nil {
 		return known, err
 	}
-	return c.Plane.LearnAddress(m.ID, *id)
+	return c.Plane.Machines().LearnAddress(m.ID, *id)
 }
 
 // unlessUnknown adds the hint to pull for a machine that the team's directory lacks. A colleague's new machine that has not
 // checked yet looks like an old one.
 func (c *Client) unlessUnknown(m lookup.Machine, tooOld *fault.Error) *fault.Error {
-	if entry, _ := c.Plane.TeamEntry(m.ID); entry.ID != "" {
+	if entry, _ := c.Plane.Entries().Get(m.ID); entry.ID != "" {
 		return tooOld
 	}
-	return c.Plane.OrPull(tooOld)
+	return c.Plane.Membership().OrPull(tooOld)
 }

@@ -20,7 +20,7 @@ const codeNotJoined = "not_joined"
 // OpenAdmitted stores the address of a machine that was admitted in advance, if the machine has joined.
 func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 	m := lookup.Machine{ID: machine}
-	known, err := f.Plane.Address(m.ID)
+	known, err := f.Plane.Machines().Address(m.ID)
 	if err == nil && known.Value == "" {
 		_, err = f.openAdmitted(ctx, m, known)
 	}
@@ -28,7 +28,7 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 		return nil
 	}
 	if err == nil && known.Value != "" { // a colleague has opened it
-		return f.Plane.ForgetAdmission(m.ID)
+		return f.Plane.Admissions().Forget(m.ID)
 	}
 	return err
 }
@@ -37,11 +37,11 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 // stores it. Until a team's machine has joined, it returns the one-time address without storing it. For other machines,
 // and if the plane has no sealed address, it returns "known" unchanged.
 func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known operator.Address) (operator.Address, error) {
-	kept, err := f.Plane.Admission(m.ID)
+	kept, err := f.Plane.Admissions().Get(m.ID)
 	if err != nil {
 		return known, err
 	}
-	oneTime, err := f.Plane.OneTimeKeys(m.ID)
+	oneTime, err := f.Plane.Admissions().OneTimeKeys(m.ID)
 	if err != nil || kept.Secret.Empty() && oneTime.Signing == "" {
 		return known, err
 	}
@@ -80,15 +80,15 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known opera
 			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
 	if own.Signing != "" {
-		if err := f.Plane.KeepMachineKey(m.ID, own.Signing); err != nil {
+		if err := f.Plane.Machines().KeepKey(m.ID, own.Signing); err != nil {
 			return known, err
 		}
 	}
 	known.Value = own.Address.String()
-	if err := f.Plane.KeepAddress(m.ID, known); err != nil {
+	if err := f.Plane.Machines().KeepAddress(m.ID, known); err != nil {
 		return known, err
 	}
-	return known, f.Plane.ForgetAdmission(m.ID)
+	return known, f.Plane.Admissions().Forget(m.ID)
 }
 
 // markUnjoined clears what addressees seem to lack only because their machines have never checked. It leaves out the unused
@@ -121,10 +121,10 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 // isNewcomer reports whether a machine that the plane counts as older has a one-time key or a signing key, which no older
 // agent has, and has not checked with such an agent.
 func (c *Client) isNewcomer(ctx context.Context, machine string, address order.Address) bool {
-	if oneTime, err := c.Plane.OneTimeKeys(machine); err == nil && address == oneTime.Address {
+	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && address == oneTime.Address {
 		return true
 	}
-	if key, err := c.Plane.MachineKey(machine); err != nil || key == "" {
+	if key, err := c.Plane.Machines().Key(machine); err != nil || key == "" {
 		return false
 	}
 	row, err := c.Client.Machine(ctx, machine) // it may have checked since the plane's answer

@@ -67,11 +67,11 @@ func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []l
 		rights.key = &signer
 	}
 	for _, machine := range machines {
-		listed, err := p.TeamEntry(machine.ID)
+		listed, err := p.Entries().Get(machine.ID)
 		if err != nil {
 			return rights, err
 		}
-		address, err := p.Address(machine.ID)
+		address, err := p.Machines().Address(machine.ID)
 		if err != nil {
 			return rights, err
 		}

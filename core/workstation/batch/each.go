@@ -206,7 +206,7 @@ func ReceiverOf(p *operator.Plane, m lookup.Machine, address order.Address, with
 	if to.Name, err = knownName(p, m); err != nil {
 		return to, err
 	}
-	entry, err := p.TeamEntry(m.ID)
+	entry, err := p.Entries().Get(m.ID)
 	if err != nil {
 		return to, err
 	}
@@ -214,7 +214,7 @@ func ReceiverOf(p *operator.Plane, m lookup.Machine, address order.Address, with
 		return to, fault.New(fault.Refused, CodeWithheld, "no order, because --each needs a machine that is confirmed").
 			WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
 	}
-	oneTime, err := p.OneTimeKeys(m.ID)
+	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
 		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because anybody with the admission file could read the entry of --each").
@@ -225,7 +225,7 @@ func ReceiverOf(p *operator.Plane, m lookup.Machine, address order.Address, with
 
 // knownName returns the name that chooses a machine's entry.
 func knownName(p *operator.Plane, m lookup.Machine) (string, error) {
-	known, err := p.Address(m.ID)
+	known, err := p.Machines().Address(m.ID)
 	if err != nil {
 		return "", err
 	}
@@ -235,7 +235,7 @@ func knownName(p *operator.Plane, m lookup.Machine) (string, error) {
 	if known.Name == "" || known.Name != m.Name {
 		renamed := fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
 			WithSteps(remedy.Fix("if the plane's name is right, run", "rename", m.ID, m.Name))
-		return "", p.OrPull(renamed)
+		return "", p.Membership().OrPull(renamed)
 	}
-	return known.Name, p.CheckNameIsFree(m.ID, known.Name)
+	return known.Name, p.Entries().CheckNameIsFree(m.ID, known.Name)
 }

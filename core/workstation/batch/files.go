@@ -110,7 +110,7 @@ func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGran
 
 func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) (*wire.OrderFiles, error) {
 	c := p.by
-	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Person(), Depot: c.Depot.Name(), Until: room.Until()}
+	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: room.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
 	archive, done := Archive(job.Files)
 	defer done()

@@ -37,7 +37,7 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 // keyEnd returns when the first machine stops accepting a key, and the command that has set this time. The time is zero if
 // the key has no end, or if fleet cannot tell.
 func (c *Client) keyEnd(ctx context.Context, fingerprint string, addressees []*Addressee) (until time.Time, setBy string) {
-	if inForce, _ := c.Plane.TeamLists(); inForce != nil {
+	if inForce, _ := c.Plane.Lists().InForce(); inForce != nil {
 		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {
 			if key.Limits != nil {
 				until = key.Limits.Until.Time

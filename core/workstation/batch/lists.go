@@ -25,7 +25,7 @@ const (
 // addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
 // false report makes the machine refuse the order.
 func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
-	inForce, err := p.by.Plane.TeamLists()
+	inForce, err := p.by.Plane.Lists().InForce()
 	if inForce == nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 		ids[i] = e.ID
 	}
 	if about := p.request.About; about == nil || about.Kind != wire.KindSigners { // a take-over is the remedy
-		if err := p.by.Plane.CheckNotWithheld(ctx, p.by.Client); err != nil {
+		if err := p.by.Plane.Lists().CheckNotWithheld(ctx, p.by.Client); err != nil {
 			return err
 		}
 	}

@@ -26,7 +26,7 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 		job := &p.request.Jobs[i]
 		r := &pendingRecord{taken: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
 			Batch:      p.request.Batch,
-			Submitter:  cmp.Or(p.request.Submitter, plane.Person()),
+			Submitter:  cmp.Or(p.request.Submitter, plane.Login().Person()),
 			At:         now,
 			FirstOrder: job.FirstOrder,
 			Order:      OrderID(job.FirstOrder, p.request.Round),

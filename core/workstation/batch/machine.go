@@ -24,7 +24,7 @@ func OrderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Cl
 // machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this computer knows.
 func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
-	l, addressed, local := p.FindAddressed(word)
+	l, addressed, local := p.Machines().FindAddressed(word)
 	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
 	m, err := lookup.AtPlane(ctx, client, word, addressed || local != nil)
@@ -35,7 +35,7 @@ func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
 	if !addressed && local == nil {
-		l, addressed, local = p.FindLink(word, true)
+		l, addressed, local = p.Links().Find(word, true)
 	}
 	if !addressed && local == nil {
 		local = fault.Of(err).WithSteps(remedy.Fix("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
@@ -47,7 +47,7 @@ func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 // reassign a name to another machine. FindMachine therefore returns an error if this computer knows the machine by
 // another name.
 func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
-	l, found, err := f.Plane.FindLink(word, true)
+	l, found, err := f.Plane.Links().Find(word, true)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -61,12 +61,12 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 	if err != nil {
 		return m, err
 	}
-	a, err := f.Plane.Address(m.ID)
+	a, err := f.Plane.Machines().Address(m.ID)
 	if err != nil {
 		return m, err
 	}
 	known := a.Name
-	if l, found, _ := f.Plane.FindLink(m.ID, true); found {
+	if l, found, _ := f.Plane.Links().Find(m.ID, true); found {
 		known = l.Name
 		m.Link = &l
 	}

@@ -97,7 +97,7 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 	meetings := map[*Addressee]*operator.Meeting{}
 	for _, a := range addressees {
 		a.order = orderFor(a, 0, now)
-		if meetings[a], err = a.addMeeting(room, c.Plane.Person(), until); err != nil {
+		if meetings[a], err = a.addMeeting(room, c.Plane.Login().Person(), until); err != nil {
 			return nil, err
 		}
 	}

@@ -130,7 +130,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 		p.markUnjoined(ctx)
 	}
 	if err := checkAgents(p.Addressees); err != nil {
-		return nil, c.Plane.OrPull(fault.Of(err))
+		return nil, c.Plane.Membership().OrPull(fault.Of(err))
 	}
 	if err := c.findAddresses(ctx, p.Addressees); err != nil {
 		return nil, err

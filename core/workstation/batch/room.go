@@ -192,7 +192,7 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	for i, a := range addressees {
 		ids[i] = a.ID
 	}
-	if err := c.Plane.CheckLatestList(ctx, c.Client, c.Depot, ids); err != nil {
+	if err := c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
 		c.lacksList = true
 		c.Progress.Notef("fleet: only this computer can read the output: %s; %s", err, operator.PullHint)
 	}

@@ -86,7 +86,7 @@ func newBench(t *testing.T, machines int) *bench {
 	for i := range machines {
 		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
-		if err := plane.KeepAddress(m.ID, operator.Address{Value: address.String()}); err != nil {
+		if err := plane.Machines().KeepAddress(m.ID, operator.Address{Value: address.String()}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -22,10 +22,10 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	}
 	signed := order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
 	if signed {
-		s.plane.ExpectProofs() // a state that cannot be written must not hide a good result
+		s.plane.Machines().ExpectProofs() // a state that cannot be written must not hide a good result
 	}
 	sameCommand := len(tickets) == 0 || tickets[0].Digest == o.Proof.Digest
-	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.ExpectsProofs()
+	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.Machines().ExpectsProofs()
 	if signed && sameCommand || oldPlane {
 		return nil
 	}
@@ -42,16 +42,16 @@ func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	if o.Proof.Voucher == "" || len(tickets) == 0 {
 		return nil
 	}
-	record, err := s.plane.KeyRecord(o.Machine)
+	record, err := s.plane.Machines().KeyRecord(o.Machine)
 	if err != nil || record.Key != "" {
 		return err
 	}
 	for _, t := range tickets {
 		if key := t.VouchedKey(o.Proof); key != "" && t.at.After(record.Since) {
-			if err := s.plane.ExpectProofs(); err != nil {
+			if err := s.plane.Machines().ExpectProofs(); err != nil {
 				return err
 			}
-			return s.plane.KeepMachineKey(o.Machine, key)
+			return s.plane.Machines().KeepKey(o.Machine, key)
 		}
 	}
 	return nil
@@ -60,7 +60,7 @@ func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 // OrderSigner returns the key that must have signed for an order. It is empty if no key is recorded. It is also empty if
 // this computer has submitted the order before it had the key, because an older agent may have run it.
 func (s *Store) OrderSigner(machine, batch, order string) (machinekey.Public, error) {
-	record, err := s.plane.KeyRecord(machine)
+	record, err := s.plane.Machines().KeyRecord(machine)
 	if err != nil || record.Key == "" {
 		return "", err
 	}

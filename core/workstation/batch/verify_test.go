@@ -52,14 +52,14 @@ func (r results) believes(id string, proof wire.ResultProof) bool {
 
 func (r results) wantKey(want machinekey.Public) {
 	r.Helper()
-	if got, err := r.plane.MachineKey(r.machine); got != want || err != nil {
+	if got, err := r.plane.Machines().Key(r.machine); got != want || err != nil {
 		r.Errorf("the recorded key is %q, want %q: %v", got, want, err)
 	}
 }
 
 func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 	r := newResults(t)
-	r.must(r.plane.KeepMachineKey(r.machine, r.key.Public()))
+	r.must(r.plane.Machines().KeepKey(r.machine, r.key.Public()))
 	r.submit("earlier", -time.Hour)
 	ticket := r.submit("a.1", time.Hour)
 	if !r.believes("a.1", wire.ResultProof{}) {
@@ -101,7 +101,7 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 	r.believes("a", genuine)
 	r.wantKey(r.key.Public())
 
-	r.must(r.plane.ForgetMachineKey(r.machine))
+	r.must(r.plane.Machines().ForgetKey(r.machine))
 	r.believes("a", genuine) // it is from before the rollback
 	r.wantKey("")
 	r.believes("b", r.proof(r.key, "b", r.submit("b", time.Hour), 0))
@@ -113,7 +113,7 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	machine := wire.NewMachineID()
 	key, _ := machinekey.Derive(secret.Of("seed"), "one")
 	learn := func(id wire.Identity) {
-		if _, err := store.plane.LearnAddress(machine, id); err != nil {
+		if _, err := store.plane.Machines().LearnAddress(machine, id); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -192,9 +192,9 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 		if client != nil {
 			in.Plane, in.Whoami = keyring.Admitter{Client: client, Call: e.Call, Plane: p}, client.Whoami
 		}
-		in.PersonKey = p.PublicKey()
+		in.PersonKey = p.Login().PublicKey()
 		if p.Team() != nil {
-			in.Team = p.TeamForMachines
+			in.Team = p.Lists().ForMachines
 		}
 	}
 	return in, nil

@@ -76,7 +76,7 @@ func (f *Factory) noteTokenEnd(t wire.Token) {
 // changeSigner signs changes of rights with the login key, when the plane asks for that.
 func (f *Factory) changeSigner(p *operator.Plane) planeclient.Sign {
 	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
-		if touch || strings.HasPrefix(p.PublicKey(), "sk-") {
+		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
 			f.call.Notef("touch your security key to sign this change")
 		}
 		return keyring.SignChange(f.call, p, nonce, change, touch)

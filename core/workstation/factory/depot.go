@@ -14,7 +14,7 @@ import (
 // team's directory yet counts first.
 func (f *Factory) DepotPlace() (*depot.Location, error) {
 	p, err := f.optionalPlane()
-	if err == nil && p.Team() != nil && !p.HasTeamChange(operator.DepotChange) {
+	if err == nil && p.Team() != nil && !p.Changes().Has(operator.DepotChange) {
 		if s := p.Team().Settings; s != nil && s.Depot != nil {
 			return new(s.Depot.Place()), nil
 		}

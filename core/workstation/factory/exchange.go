@@ -60,7 +60,7 @@ const downFor = time.Minute
 func (f *Factory) exchange(ctx context.Context, p *operator.Plane) error {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
-	if time.Since(f.exchanges.downAt) < downFor && !p.HasTeamChange(operator.DepotChange) {
+	if time.Since(f.exchanges.downAt) < downFor && !p.Changes().Has(operator.DepotChange) {
 		return f.exchanges.failed
 	}
 	f.exchanges.failed = team.Exchange(ctx, f.ownSession(p))
@@ -91,7 +91,7 @@ func (f *Factory) Fetch(p *operator.Plane) {
 // beforeEdit implements team.Session.BeforeEdit. If the plane is unreachable, it skips the check.
 func (f *Factory) beforeEdit(ctx context.Context, p *operator.Plane) error {
 	f.noteEdit(p)
-	if !p.FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
+	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
 	}
 	_, client, err := f.Connect()
@@ -100,7 +100,7 @@ func (f *Factory) beforeEdit(ctx context.Context, p *operator.Plane) error {
 	}
 	asking, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
-	if err := p.CheckLatestListOfTeam(asking, client, nil); err != asking.Err() {
+	if err := p.Lists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {
 		return err
 	}
 	return ctx.Err()

@@ -34,7 +34,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}
-	links, err := p.Links()
+	links, err := p.Links().All()
 	if err != nil {
 		return typed, err
 	}
@@ -72,7 +72,7 @@ func ExplainHost(c *command.Call, word string, err error) error {
 	if noPlane != nil {
 		return err
 	}
-	links, _ := p.Links() // without links, there is no hint
+	links, _ := p.Links().All() // without links, there is no hint
 	var names []string
 	for _, l := range links {
 		if l.Host == word {
@@ -93,6 +93,6 @@ func (f *Factory) HostOf(machine string) string {
 	if err != nil {
 		return ""
 	}
-	link, _, _ := p.Link(machine)
+	link, _, _ := p.Links().Get(machine)
 	return link.Host
 }

@@ -18,7 +18,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 	getenv := func(name string) string { return map[string]string{"HOME": home}[name] }
 	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
 	if err == nil {
-		err = p.SaveLinks(t.Context(), []operator.Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
+		err = p.Links().SaveAll(t.Context(), []operator.Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -34,8 +34,8 @@ func (f *Factory) token(p *operator.Plane, client *planeclient.Client) (secret.T
 			return secret.Text{}, f.loginErr
 		}
 	}
-	token, err := p.Session()
-	if err == nil || !p.SessionSeemsOver() {
+	token, err := p.Login().Session()
+	if err == nil || !p.Login().SessionSeemsOver() {
 		return token, err
 	}
 	if wrong := fault.Of(client.WrongClock(f.call.Context())); wrong != nil { // another login would not help
@@ -55,11 +55,11 @@ func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) (err
 			return err
 		}
 	}
-	isJob := named != "" && (p.Key() == "" || named == p.KeyFile() || p.Team().List.IsFormer(p.Key()))
-	if !isJob && !p.HasLimitedKey() {
+	isJob := named != "" && (p.Login().Key() == "" || named == p.Login().KeyFile() || p.Team().List.IsFormer(p.Login().Key()))
+	if !isJob && !p.Login().HasLimitedKey() {
 		return nil
 	}
-	if named == "" || named == p.KeyFile() {
+	if named == "" || named == p.Login().KeyFile() {
 		if lasts, err := sessionLasts(c, p, client); lasts || err != nil {
 			return err
 		}
@@ -72,12 +72,12 @@ func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) (err
 	if err := logIn(c, p, client, key); err != nil || named == "" {
 		return err
 	}
-	return p.SetKeyFile(named)
+	return p.Login().SetKeyFile(named)
 }
 
 // sessionLasts asks the plane, because a new role or a restore ends a session early.
 func sessionLasts(c *command.Call, p *operator.Plane, client *planeclient.Client) (bool, error) {
-	token, err := p.Session()
+	token, err := p.Login().Session()
 	if err != nil {
 		return false, nil
 	}
@@ -106,17 +106,17 @@ func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key s
 	if err != nil {
 		return explainRefusal(fault.Of(err), p, public.Fingerprint)
 	}
-	if err := p.KeepLogin(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
+	if err := p.Login().Keep(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
 		return err
 	}
-	return p.KeepKey(ctx, public.Key)
+	return p.Login().KeepKey(ctx, public.Key)
 }
 
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
 func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
 	p, err := f.open(operator.Selection{URL: url})
-	if err != nil || p.Key() != fingerprint || !p.HasLimitedKey() {
+	if err != nil || p.Login().Key() != fingerprint || !p.Login().HasLimitedKey() {
 		return refusal
 	}
 	return explainRefusal(fault.Of(refusal), p, fingerprint)

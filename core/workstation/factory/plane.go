@@ -53,7 +53,7 @@ func (f *Factory) open(selection operator.Selection) (*operator.Plane, error) {
 		return nil, err
 	}
 	f.shared.Add(p)
-	choice, err := p.TeamChoice()
+	choice, err := p.Membership().Choice()
 	if err != nil || choice.Dir == "" {
 		return p, err
 	}
@@ -61,7 +61,7 @@ func (f *Factory) open(selection operator.Selection) (*operator.Plane, error) {
 	if err != nil {
 		return p, err
 	}
-	return p, p.ApplyTeam(f.call.Context(), f.Dirs, v)
+	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
 // namedTeam returns the directory that a job's invitation or --team names, or "".
@@ -99,7 +99,7 @@ func (f *Factory) openWithNamedTeam(selection operator.Selection, dir string) (*
 	if err != nil || !slices.Contains(urls.Known, v.Settings.Plane) {
 		return p, err
 	}
-	return p, p.ApplyTeam(f.call.Context(), f.Dirs, v)
+	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
 // noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
@@ -115,7 +115,7 @@ func (f *Factory) noteMove(p *operator.Plane) {
 	f.notedMove.Do(func() {
 		urls, _ := p.URLs() // without them, the note may be needless
 		hasLeftURL := !sameURL && slices.Contains(urls.Known, v.Settings.Plane)
-		if !hasLeftURL && !p.HasTeamChange(operator.TeamChange{Kind: operator.ChangePlane}) {
+		if !hasLeftURL && !p.Changes().Has(operator.TeamChange{Kind: operator.ChangePlane}) {
 			f.call.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
 		}
 	})

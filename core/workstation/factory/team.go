@@ -74,12 +74,12 @@ func (f *Factory) FollowTeam(p *operator.Plane, v *teamdir.View) error {
 	f.views.byDir[v.Dir] = v
 	f.views.mu.Unlock()
 	f.shared.Add(p)
-	return p.ApplyTeam(f.call.Context(), f.Dirs, v)
+	return p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
 // ChooseTeam is like FollowTeam, and first changes the person's decisions about the team.
 func (f *Factory) ChooseTeam(p *operator.Plane, v *teamdir.View, change func(*operator.TeamChoice)) error {
-	if err := p.ChangeTeamChoice(f.call.Context(), change); err != nil {
+	if err := p.Membership().ChangeChoice(f.call.Context(), change); err != nil {
 		return err
 	}
 	return f.FollowTeam(p, v)
@@ -94,7 +94,7 @@ func (f *Factory) NoteForTeam(change operator.TeamChange) error {
 	if err != nil {
 		return err
 	}
-	return p.NoteForTeam(change)
+	return p.Changes().Note(change)
 }
 
 // TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
@@ -120,7 +120,7 @@ func (f *Factory) session(c *command.Call, p *operator.Plane, signKey string) te
 // ownSession returns a session with the key that the command signs with.
 func (f *Factory) ownSession(p *operator.Plane) team.Session {
 	signKey := f.Identity.flagKey
-	if signKey == "" && (p.Key() == "" || p.HasLimitedKey()) { // a member can have set the variable for artifacts
+	if signKey == "" && (p.Login().Key() == "" || p.Login().HasLimitedKey()) { // a member can have set the variable for artifacts
 		signKey = f.Identity.variableKey
 	}
 	return f.session(f.call, p, signKey)

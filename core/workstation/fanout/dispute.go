@@ -55,7 +55,7 @@ type NameCheck struct {
 // NewNameCheck returns a NameCheck for the plane's links.
 func NewNameCheck(p *operator.Plane) *NameCheck {
 	n := &NameCheck{plane: p, linked: map[string]string{}, names: map[string]string{}, renamed: map[string]bool{}, others: map[string]string{}}
-	links, _ := p.Links() // unreadable links lead no command anywhere
+	links, _ := p.Links().All() // unreadable links lead no command anywhere
 	for _, l := range links {
 		n.linked[l.Name] = l.Machine
 		n.names[l.Machine] = l.Name
@@ -83,6 +83,6 @@ func (n *NameCheck) Report(ctx context.Context, c *command.Call) {
 		}
 	}
 	if len(found) > 0 {
-		n.plane.SetDisputes(ctx, found) // the list is right, even if the state is read-only
+		n.plane.Links().SetDisputes(ctx, found) // the list is right, even if the state is read-only
 	}
 }

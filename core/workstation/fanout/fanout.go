@@ -143,9 +143,9 @@ var withoutSSH = map[string]string{
 func NoDestination(c *command.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
-	if p, err := factory.Of(c).Plane(); err == nil && p.AwaitsConfirmation(m.ID) {
+	if p, err := factory.Of(c).Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
-	} else if err == nil && p.Team() != nil && !p.FollowsDepot() {
+	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
 		hint = operator.PullHint + "\n" + hint
 	}
 	if instead := withoutSSHHint(c, name); instead != "" {

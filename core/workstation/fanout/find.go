@@ -23,7 +23,7 @@ func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, 
 	if err != nil {
 		return lookup.Machine{}, err
 	}
-	l, found, err := p.FindLink(word, true)
+	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -33,7 +33,7 @@ func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, 
 	if found {
 		return ofLink(l), nil
 	}
-	l, found, several := p.FindLink(word, false)
+	l, found, several := p.Links().Find(word, false)
 	begins := found || several != nil
 	_, client, err := factory.Of(c).Connect()
 	if err != nil {
@@ -62,7 +62,7 @@ func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, 
 
 // unlinked returns the error for a name that matches no link and could not be looked up at the plane.
 func unlinked(word string, p *operator.Plane, err error) error {
-	links, _ := p.Links() // the caller has read them
+	links, _ := p.Links().All() // the caller has read them
 	names := make([]string, len(links))
 	for i, l := range links {
 		names[i] = l.Name
@@ -93,7 +93,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Ma
 	if err != nil {
 		return lookup.Machine{}, err
 	}
-	l, found, err := p.FindLink(word, true)
+	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -133,7 +133,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Ma
 // record, because the link's name may be outdated.
 func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
 	out := lookup.Machine{ID: m.ID, Name: m.Name}
-	if l, found, _ := p.Link(m.ID); found { // the caller has read the links
+	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
 	}
 	return out
@@ -142,7 +142,7 @@ func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
 // fetchUnlessLinked returns the plane. If the machine has no link, it first asks the depot whether a colleague has made one.
 func fetchUnlessLinked(f *factory.Factory, machine string) (*operator.Plane, error) {
 	p, err := f.Plane()
-	if err != nil || !p.Team().Mode().InDepot() || p.HasLink(machine) {
+	if err != nil || !p.Team().Mode().InDepot() || p.Links().Has(machine) {
 		return p, err
 	}
 	f.FetchTeam()

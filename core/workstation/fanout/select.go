@@ -254,7 +254,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machi
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
 		}
 	}
-	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.HasLink(m.ID) }) {
+	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.Links().Has(m.ID) }) {
 		factory.Of(c).FetchTeam() // the planes of one command share their links
 	}
 	machines, err := lookup.WithLinks(p, list)

@@ -41,12 +41,12 @@ func changeKey(c *command.Call, p *operator.Plane, touch bool) (ssh.Signer, func
 		return securityKey(c, p)
 	}
 	key, done, err := Login(c, "--key", "", p)
-	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Key() {
+	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Login().Key() {
 		return key, done, nil
 	}
 	if err == nil {
 		done()
 	}
-	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Key()).
+	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Login().Key()).
 		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", command.Quote(p.URL()))
 }

@@ -65,7 +65,7 @@ func (k *Key) open() error {
 	}
 	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
 	// only when the machine fetches the order.
-	if fp := k.Plane.Key(); k.File == "" && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
+	if fp := k.Plane.Login().Key(); k.File == "" && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
 			WithHint("name the key with --sign-key FILE")

@@ -50,10 +50,10 @@ func Login(c *command.Call, flag, named string, known *operator.Plane) (s ssh.Si
 func (k *keyring) choose(flag string, known *operator.Plane) (ssh.Signer, error) {
 	remembered := ""
 	if known != nil {
-		remembered = known.Key()
+		remembered = known.Login().Key()
 	}
-	if known != nil && known.KeyFile() != "" {
-		s, err := k.named(known.KeyFile())
+	if known != nil && known.Login().KeyFile() != "" {
+		s, err := k.named(known.Login().KeyFile())
 		if errors.Is(err, fault.ErrReadInterrupted) {
 			return nil, err
 		}

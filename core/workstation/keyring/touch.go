@@ -58,7 +58,7 @@ func securityKey(c *command.Call, p *operator.Plane) (key ssh.Signer, done func(
 			continue
 		}
 		fp := ssh.FingerprintSHA256(held.signer.PublicKey())
-		if fp == p.Key() {
+		if fp == p.Login().Key() {
 			return held.signer, done, nil
 		}
 		keys = append(keys, held.signer)

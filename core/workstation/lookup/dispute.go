@@ -21,7 +21,7 @@ func CheckPlaneName(ctx context.Context, p *operator.Plane, client *planeclient.
 	if m.Name != word {
 		return nil
 	}
-	l, found, _ := p.FindLink(word, true) // unreadable links lead no command anywhere
+	l, found, _ := p.Links().Find(word, true) // unreadable links lead no command anywhere
 	if !found {
 		return nil
 	}
@@ -43,7 +43,7 @@ func CheckLinkName(ctx context.Context, p *operator.Plane, client *planeclient.C
 	case !recorded:
 		return nil
 	case settled:
-		return p.SetDisputes(ctx, map[string]operator.Dispute{l.Name: {}})
+		return p.Links().SetDisputes(ctx, map[string]operator.Dispute{l.Name: {}})
 	}
 	return disputed(p, l.Name, d)
 }
@@ -58,19 +58,19 @@ func compare(ctx context.Context, p *operator.Plane, client *planeclient.Client,
 		return nil
 	}
 	d := operator.Dispute{Linked: l.Machine, AtPlane: atPlane}
-	p.SetDisputes(ctx, map[string]operator.Dispute{l.Name: d}) // the command stops, even if the state is read-only
+	p.Links().SetDisputes(ctx, map[string]operator.Dispute{l.Name: d}) // the command stops, even if the state is read-only
 	return disputed(p, l.Name, d)
 }
 
 func recordedDispute(p *operator.Plane, l operator.Link) (operator.Dispute, bool) {
-	all, _ := p.Disputes() // a damaged file must not keep a person from the machines
+	all, _ := p.Links().Disputes() // a damaged file must not keep a person from the machines
 	d := all[l.Name]
 	return d, d.Linked == l.Machine
 }
 
 func disputed(p *operator.Plane, name string, d operator.Dispute) *fault.Error {
 	hint := "use the ID; to accept the plane's names, link the machines again:"
-	links, _ := p.Links()
+	links, _ := p.Links().All()
 	for _, l := range links {
 		if l.Machine == d.Linked || l.Machine == d.AtPlane {
 			hint += "\nfleet host link " + printable.Shell(append([]string{l.Machine, l.Host}, l.SSHArgs...)...)

@@ -75,7 +75,7 @@ func labelWord(labels map[string]string, key string) string {
 // CheckedPlaces returns the machines that a filter selects by the plane's labels or by their signed ones. leftOut has an
 // error for each of them about which the two disagree.
 func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
-	signed, err := p.SignedLabels()
+	signed, err := p.Entries().SignedLabels()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -113,7 +113,7 @@ const maxChecked = 1 << 20
 // LeaveOutUnmatched sets Machine.LeftOut if a machine has signed labels that the selector does not match. It is for
 // machines that the plane has selected earlier.
 func LeaveOutUnmatched(p *operator.Plane, text string, machines []*Machine) error {
-	signed, err := p.SignedLabels()
+	signed, err := p.Entries().SignedLabels()
 	if err != nil || len(signed) == 0 {
 		return err
 	}

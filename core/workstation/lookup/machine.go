@@ -41,7 +41,7 @@ func IDs(machines []Machine) []string {
 
 // WithLinks returns the machines together with the links that this computer has for them.
 func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
-	links, err := p.Links()
+	links, err := p.Links().All()
 	if err != nil {
 		return nil, err
 	}

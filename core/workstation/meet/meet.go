@@ -87,8 +87,8 @@ func (m *meeter) find(ctx context.Context, c *command.Call, word string) (lookup
 	if err != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
-	if _, linked, _ := p.FindLink(word, true); !linked {
-		named := slices.DeleteFunc(p.Meetings(), func(k *operator.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
+	if _, linked, _ := p.Links().Find(word, true); !linked {
+		named := slices.DeleteFunc(p.Meetings().All(), func(k *operator.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
 		if len(named) == 1 {
 			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
 		}
@@ -132,7 +132,7 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machi
 		return nil, err
 	}
 	for tries := 2; ; tries-- {
-		meeting := p.Meeting(machine.ID)
+		meeting := p.Meetings().Get(machine.ID)
 		if meeting == nil {
 			if meeting, err = m.requestMeeting(ctx, c, p, machine); err != nil {
 				return nil, err
@@ -169,23 +169,23 @@ func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operato
 	if err := m.openClient(c); err != nil {
 		return nil, err
 	}
-	unlock, err := p.LockMeetings(ctx)
+	unlock, err := p.Meetings().Lock(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
-	if meeting := p.Meeting(machine.ID); meeting != nil {
+	if meeting := p.Meetings().Get(machine.ID); meeting != nil {
 		return meeting, nil
 	}
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
-		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool { return p.Meeting(other.ID) != nil })
+		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool { return p.Meetings().Get(other.ID) != nil })
 	} else if err := m.announceWait(ctx, c, machine); err != nil {
 		return nil, err
 	}
 	m.asked = true
 	m.submitInvitations(ctx, p, chosen, machines)
-	if meeting := p.Meeting(machine.ID); m.failed[machine.ID] == nil && meeting != nil {
+	if meeting := p.Meetings().Get(machine.ID); m.failed[machine.ID] == nil && meeting != nil {
 		return meeting, nil
 	}
 	return nil, m.failureOf(machine)
@@ -201,7 +201,7 @@ func (m *meeter) failureOf(machine lookup.Machine) error {
 // submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
 func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []lookup.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
-	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.HasLimitedKey() {
+	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.Login().HasLimitedKey() {
 		err = fault.Of(err).WithHint(operator.LimitedKeyHint)
 	}
 	m.unusedMu.Lock()
@@ -216,7 +216,7 @@ func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chose
 			m.unused[machine.ID] = r.Meeting
 		}
 		if r.Err == nil {
-			r.Err = p.KeepMeeting(r.Meeting)
+			r.Err = p.Meetings().Keep(r.Meeting)
 		}
 		m.failed[machine.ID] = r.Err
 	}
@@ -272,7 +272,7 @@ func (m *meeter) withdrawUnused() {
 
 func withdrawOrder(ctx context.Context, p *operator.Plane, client *planeclient.Client, meeting *operator.Meeting) {
 	if _, err := client.CancelOrder(ctx, meeting.Machine, meeting.Order); err == nil {
-		p.DropMeeting(meeting)
+		p.Meetings().Drop(meeting)
 	}
 }
 
@@ -293,7 +293,7 @@ func suggestViaDepot(c *command.Call, err error) error {
 	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed {
 		return err
 	}
-	if p, unknown := factory.Of(c).Plane(); unknown == nil && p.HasLimitedKey() { // the usual hint would void the limits
+	if p, unknown := factory.Of(c).Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
 		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
 			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
 	}

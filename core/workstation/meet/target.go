@@ -54,7 +54,7 @@ func IsMeeting(t reach.Target) bool {
 
 // connectAtDepot returns a target when the machine has answered at the depot.
 func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (reach.Target, error) {
-	key, err := p.MachineKey(machine.ID)
+	key, err := p.Machines().Key(machine.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -200,12 +200,12 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	})
 	switch {
 	case err != nil && first && fault.Of(err).Code == wire.CodeNotFound:
-		t.plane.DropMeeting(t.meeting)
+		t.plane.Meetings().Drop(t.meeting)
 		return t.endedError(errors.New("the plane does not know its order"))
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
-		t.plane.DropMeeting(t.meeting)
+		t.plane.Meetings().Drop(t.meeting)
 		return t.explainEnd(o)
 	case away >= 0:
 		return errAway(t.machine, o.WaitsFor[away])

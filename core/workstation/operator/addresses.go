@@ -2,7 +2,10 @@ package operator
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -14,6 +17,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
+
+// Machines has the order addresses and signing keys of machines.
+type Machines struct{ plane *Plane }
+
+// Machines returns that part of the plane's state.
+func (p *Plane) Machines() Machines { return Machines{p} }
 
 // Address is the local record of a machine's order address, which fleet needs to sign and encrypt orders for that
 // machine. It is never taken from the plane (R37). Each machine's address is in a separate file, because fleet reads
@@ -28,14 +37,14 @@ type Address struct {
 const addressDir = "addresses"
 
 // Address returns a machine's stored order address, or else the team's. The Value field is empty if there is none.
-func (p *Plane) Address(machine string) (a Address, err error) {
+func (s Machines) Address(machine string) (a Address, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(p.file(addressDir, machine), &a); err != nil || a.Value != "" && a.Name != "" {
+	if err := durable.ReadJSON(s.plane.file(addressDir, machine), &a); err != nil || a.Value != "" && a.Name != "" {
 		return a, err
 	}
-	shared, err := p.sharedMachines()
+	shared, err := s.plane.Entries().sharedMachines()
 	a.Name = cmp.Or(a.Name, shared[machine].Name)
 	a.Value = cmp.Or(a.Value, shared[machine].Address)
 	return a, err
@@ -43,12 +52,12 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 
 // FindAddressed looks up a machine by its exact name or ID. It searches only machines that have a stored order
 // address. Only the fields Machine and Name of the result are set.
-func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
-	x := &p.addressed
+func (s Machines) FindAddressed(word string) (l Link, found bool, err error) {
+	x := &s.plane.addressed
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.byWord == nil {
-		all, err := p.readAddressed()
+		all, err := s.readAddressed()
 		if err != nil {
 			return l, false, err
 		}
@@ -67,12 +76,12 @@ type addressIndex struct {
 	byWord map[string][]Link // by ID and by name; nil until the addresses are read, and after a write
 }
 
-func (p *Plane) readAddressed() ([]Link, error) {
-	files, err := os.ReadDir(p.file(addressDir))
+func (s Machines) readAddressed() ([]Link, error) {
+	files, err := os.ReadDir(s.plane.file(addressDir))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
-	shared, err := p.sharedMachines()
+	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +92,7 @@ func (p *Plane) readAddressed() ([]Link, error) {
 	slices.Sort(ids)
 	var all []Link
 	for _, id := range slices.Compact(ids) {
-		a, err := p.Address(id)
+		a, err := s.Address(id)
 		if err != nil {
 			return nil, err
 		}
@@ -93,39 +102,39 @@ func (p *Plane) readAddressed() ([]Link, error) {
 }
 
 // KeepAddress stores a machine's order address. It skips the write if the address is unchanged.
-func (p *Plane) KeepAddress(machine string, a Address) error {
+func (s Machines) KeepAddress(machine string, a Address) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	old, err := p.Address(machine)
+	old, err := s.Address(machine)
 	if err == nil && old == a {
 		return nil
 	}
 	if a.Value != old.Value || a.Name != old.Name {
-		if err := p.NoteForTeam(TeamChange{Kind: ChangeAddress, Subject: machine}); err != nil {
+		if err := s.plane.Changes().Note(TeamChange{Kind: ChangeAddress, Subject: machine}); err != nil {
 			return err
 		}
 	}
-	return p.writeAddress(machine, a)
+	return s.writeAddress(machine, a)
 }
 
-func (p *Plane) writeAddress(machine string, a Address) error {
-	dir, err := p.subdir(addressDir)
+func (s Machines) writeAddress(machine string, a Address) error {
+	dir, err := s.plane.subdir(addressDir)
 	if err != nil {
 		return err
 	}
 	err = writeJSON(filepath.Join(dir, machine), a)
-	p.addressed.mu.Lock()
-	defer p.addressed.mu.Unlock()
-	p.addressed.byWord = nil
+	s.plane.addressed.mu.Lock()
+	defer s.plane.addressed.mu.Unlock()
+	s.plane.addressed.byWord = nil
 	return err
 }
 
 // LearnAddress stores the order address, signing key and agent version that a machine reported over a verified SSH
 // connection. An empty address overwrites the stored one only if the version has changed, because an agent that has just
 // started also reports an empty address.
-func (p *Plane) LearnAddress(machine string, id wire.Identity) (Address, error) {
-	known, err := p.Address(machine)
+func (s Machines) LearnAddress(machine string, id wire.Identity) (Address, error) {
+	known, err := s.Address(machine)
 	if err != nil {
 		return known, err
 	}
@@ -134,33 +143,51 @@ func (p *Plane) LearnAddress(machine string, id wire.Identity) (Address, error) 
 		known.Value, known.Version = value, id.Version
 	}
 	if value != "" {
-		if err := p.KeepMachineKey(machine, machinekey.Public(id.SigningKey)); err != nil {
+		if err := s.KeepKey(machine, machinekey.Public(id.SigningKey)); err != nil {
 			return known, err
 		}
 	}
-	return known, p.KeepAddress(machine, known)
+	return known, s.KeepAddress(machine, known)
 }
 
 // copyAddresses copies order addresses from another Plane's state, without overwriting existing ones. It
 // continues after a failure and returns the first error.
-func (p *Plane) copyAddresses(from *Plane) error {
+func (s Machines) copyAddresses(from *Plane) error {
 	all, err := os.ReadDir(from.file(addressDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
 	for _, e := range all {
-		if !wire.IsMachineID(e.Name()) || Exists(p.file(addressDir, e.Name())) {
+		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(addressDir, e.Name())) {
 			continue
 		}
-		a, rerr := from.Address(e.Name())
+		a, rerr := from.Machines().Address(e.Name())
 		if rerr == nil {
-			rerr = p.writeAddress(e.Name(), a)
+			rerr = s.writeAddress(e.Name(), a)
 		}
 		if err == nil {
 			err = rerr
 		}
 	}
-	admissionsErr := p.copyAdmissions(from)
-	keysErr := p.copyMachineKeys(from)
+	admissionsErr := s.plane.Admissions().copyAdmissions(from)
+	keysErr := s.copyMachineKeys(from)
 	return cmp.Or(err, admissionsErr, keysErr)
+}
+
+// Forget removes the links, addresses and unused admissions of machines that were deleted at the plane.
+func (s Machines) Forget(ctx context.Context, machines ...string) error {
+	if err := s.plane.Changes().noteMachines(ChangeDeleted, machines); err != nil {
+		return err
+	}
+	for _, dir := range []string{admissionDir, addressDir} {
+		for _, id := range machines {
+			if !wire.IsMachineID(id) {
+				continue
+			}
+			if err := os.Remove(s.plane.file(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	return s.plane.Links().Remove(ctx, machines...)
 }

@@ -13,6 +13,12 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
+// Admissions has the records of machines that are about to join.
+type Admissions struct{ plane *Plane }
+
+// Admissions returns that part of the plane's state.
+func (p *Plane) Admissions() Admissions { return Admissions{p} }
+
 // Admission holds the secrets that open the order address of a machine that this computer admitted in advance. They
 // are the fields of a join.Opener.
 type Admission struct{ Secret, Key secret.Text }
@@ -24,92 +30,92 @@ type admissionFile struct {
 
 const admissionDir = "admissions"
 
-// Admission returns the stored secrets for a machine. They are empty if there are none.
-func (p *Plane) Admission(machine string) (Admission, error) {
+// Get returns the stored secrets for a machine. They are empty if there are none.
+func (s Admissions) Get(machine string) (Admission, error) {
 	if !wire.IsMachineID(machine) {
 		return Admission{}, nil
 	}
 	var f admissionFile
-	err := durable.ReadJSON(p.file(admissionDir, machine), &f)
+	err := durable.ReadJSON(s.plane.file(admissionDir, machine), &f)
 	return Admission{secret.Of(f.Secret), secret.Of(f.Key)}, err
 }
 
 // Admitted returns the machines that this computer or its team has admitted in advance, and whose address it has not
 // opened yet.
-func (p *Plane) Admitted() []string {
+func (s Admissions) Admitted() []string {
 	var ids []string
-	shared, _ := p.sharedMachines() // the command that needs an address reports the error
+	shared, _ := s.plane.Entries().sharedMachines() // the command that needs an address reports the error
 	for id, m := range shared {
 		if m.JoinAddress != "" && m.Address == "" {
 			ids = append(ids, id)
 		}
 	}
-	ids = append(ids, p.machinesIn(admissionDir)...)
+	ids = append(ids, s.plane.machinesIn(admissionDir)...)
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
 
-// SharesAdmissions reports whether the plane has a team whose entries can hold one-time keys.
-func (p *Plane) SharesAdmissions() bool { return Exists(p.file(teamChainedFile)) }
+// AreShared reports whether the plane has a team whose entries can hold one-time keys.
+func (s Admissions) AreShared() bool { return Exists(s.plane.file(teamChainedFile)) }
 
 // NoteOneTimeKeys gives the team the public one-time keys in an admission.
-func (p *Plane) NoteOneTimeKeys(machine string, keys join.Keys) error {
-	return p.noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.Address.String(), Key: keys.Signing})
+func (s Admissions) NoteOneTimeKeys(machine string, keys join.Keys) error {
+	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.Address.String(), Key: keys.Signing})
 }
 
 // OneTimeKeys returns what a member has given to NoteOneTimeKeys, or the zero value.
-func (p *Plane) OneTimeKeys(machine string) (join.Keys, error) {
-	shared, err := p.sharedMachines()
+func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
+	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return join.Keys{}, err
 	}
 	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAddress, Key: shared[machine].JoinKey}
-	if err := durable.ReadJSON(p.file(teamPendingDir, change.file()), &change); err != nil || change.Value == "" {
+	if err := durable.ReadJSON(s.plane.file(teamPendingDir, change.file()), &change); err != nil || change.Value == "" {
 		return join.Keys{}, err
 	}
 	address, err := order.ParseAddress(change.Value)
 	return join.Keys{Address: address, Signing: change.Key}, err
 }
 
-// KeepAdmission stores the secrets for a machine.
-func (p *Plane) KeepAdmission(machine string, a Admission) error {
+// Keep stores the secrets for a machine.
+func (s Admissions) Keep(machine string, a Admission) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	dir, err := p.subdir(admissionDir)
+	dir, err := s.plane.subdir(admissionDir)
 	if err != nil {
 		return err
 	}
 	return writeJSON(filepath.Join(dir, machine), admissionFile{a.Secret.Reveal(), a.Key.Reveal()})
 }
 
-// ForgetAdmission removes the secrets for a machine.
-func (p *Plane) ForgetAdmission(machine string) error {
+// Forget removes the secrets for a machine.
+func (s Admissions) Forget(machine string) error {
 	if !wire.IsMachineID(machine) {
 		return nil
 	}
-	return durable.Remove(p.file(admissionDir, machine))
+	return durable.Remove(s.plane.file(admissionDir, machine))
 }
 
 // copyAdmissions copies the secrets from another Plane's state, for the machines whose address is not known yet.
-func (p *Plane) copyAdmissions(from *Plane) error {
+func (s Admissions) copyAdmissions(from *Plane) error {
 	all, err := os.ReadDir(from.file(admissionDir))
 	if err != nil && !os.IsNotExist(err) {
 		return err
 	}
 	for _, e := range all {
-		known, err := p.Address(e.Name())
+		known, err := s.plane.Machines().Address(e.Name())
 		if err != nil {
 			return err
 		}
 		if known.Value != "" || !wire.IsMachineID(e.Name()) {
 			continue
 		}
-		a, err := from.Admission(e.Name())
+		a, err := from.Admissions().Get(e.Name())
 		if err != nil {
 			return err
 		}
-		if err := p.KeepAdmission(e.Name(), a); err != nil {
+		if err := s.Keep(e.Name(), a); err != nil {
 			return err
 		}
 	}

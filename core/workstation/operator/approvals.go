@@ -27,8 +27,8 @@ type Approval struct {
 const approvalDir = "approvals"
 
 // BeginApproval stores a record under the public part of a code, which has only letters and digits.
-func (p *Plane) BeginApproval(code string, a Approval) error {
-	dir, err := p.subdir(approvalDir)
+func (s Admissions) BeginApproval(code string, a Approval) error {
+	dir, err := s.plane.subdir(approvalDir)
 	if err != nil {
 		return err
 	}
@@ -36,11 +36,13 @@ func (p *Plane) BeginApproval(code string, a Approval) error {
 }
 
 // EndApproval removes a record, if it exists.
-func (p *Plane) EndApproval(code string) error { return durable.Remove(p.file(approvalDir, code)) }
+func (s Admissions) EndApproval(code string) error {
+	return durable.Remove(s.plane.file(approvalDir, code))
+}
 
 // BegunApprovals returns the records by their codes.
-func (p *Plane) BegunApprovals() (map[string]Approval, error) {
-	entries, err := os.ReadDir(p.file(approvalDir))
+func (s Admissions) BegunApprovals() (map[string]Approval, error) {
+	entries, err := os.ReadDir(s.plane.file(approvalDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
@@ -50,7 +52,7 @@ func (p *Plane) BegunApprovals() (map[string]Approval, error) {
 			continue // it is being written
 		}
 		var a Approval
-		if err := durable.ReadJSON(p.file(approvalDir, e.Name()), &a); err != nil {
+		if err := durable.ReadJSON(s.plane.file(approvalDir, e.Name()), &a); err != nil {
 			return nil, err
 		}
 		all[e.Name()] = a

@@ -16,16 +16,16 @@ type Dispute struct {
 }
 
 // Disputes returns the recorded disputes by name.
-func (p *Plane) Disputes() (map[string]Dispute, error) {
+func (s Links) Disputes() (map[string]Dispute, error) {
 	var all map[string]Dispute
-	err := durable.ReadJSON(p.file(disputesFile), &all)
+	err := durable.ReadJSON(s.plane.file(disputesFile), &all)
 	return all, err
 }
 
 // SetDisputes records disputes by name. The zero Dispute removes the record of a name.
-func (p *Plane) SetDisputes(ctx context.Context, changes map[string]Dispute) error {
+func (s Links) SetDisputes(ctx context.Context, changes map[string]Dispute) error {
 	var all map[string]Dispute
-	return p.update(ctx, disputesFile, &all, func() error {
+	return s.plane.update(ctx, disputesFile, &all, func() error {
 		if all == nil {
 			all = map[string]Dispute{}
 		}

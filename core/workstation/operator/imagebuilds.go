@@ -12,16 +12,18 @@ type ImageBuild struct {
 	Out  string `json:"out"` // without the directory, which may be gone
 }
 
-func (p *Plane) imageBuildFile(name string) string { return p.file("image-" + name + ".json") }
+func (s Admissions) imageBuildFile(name string) string {
+	return s.plane.file("image-" + name + ".json")
+}
 
 // KeepImageBuild takes the valid name of an image.
-func (p *Plane) KeepImageBuild(name string, build ImageBuild) error {
-	return writeJSON(p.imageBuildFile(name), build)
+func (s Admissions) KeepImageBuild(name string, build ImageBuild) error {
+	return writeJSON(s.imageBuildFile(name), build)
 }
 
 // ImageBuild returns nil if this computer has no readable record of the image.
-func (p *Plane) ImageBuild(name string) (build *ImageBuild) {
-	if wire.CheckName(name) != nil || durable.ReadJSON(p.imageBuildFile(name), &build) != nil {
+func (s Admissions) ImageBuild(name string) (build *ImageBuild) {
+	if wire.CheckName(name) != nil || durable.ReadJSON(s.imageBuildFile(name), &build) != nil {
 		return nil
 	}
 	return build

@@ -3,10 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -14,6 +11,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
+
+// Links has the SSH destinations of machines.
+type Links struct{ plane *Plane }
+
+// Links returns that part of the plane's state.
+func (p *Plane) Links() Links { return Links{p} }
 
 // Link records a machine's SSH destination. Links are never sent to the plane.
 type Link struct {
@@ -60,29 +63,29 @@ func (x *linkIndex) sort() {
 	})
 }
 
-func (p *Plane) linkStore() *linkStore {
-	if p.sharedLinks != nil {
-		return p.sharedLinks
+func (s Links) linkStore() *linkStore {
+	if s.plane.sharedLinks != nil {
+		return s.plane.sharedLinks
 	}
-	return &p.ownLinks
+	return &s.plane.ownLinks
 }
 
-func (p *Plane) linkIndex() (linkIndex, error) {
-	return p.linkStore().file.ReadAndPrepare(p.file("links.json"), (*linkIndex).sort)
+func (s Links) linkIndex() (linkIndex, error) {
+	return s.linkStore().file.ReadAndPrepare(s.plane.file("links.json"), (*linkIndex).sort)
 }
 
-// Links returns all links, sorted by name and ID.
-func (p *Plane) Links() ([]Link, error) {
-	x, err := p.linkIndex()
+// All returns all links, sorted by name and ID.
+func (s Links) All() ([]Link, error) {
+	x, err := s.linkIndex()
 	if err != nil {
 		return nil, err
 	}
 	return append([]Link{}, x.sorted...), nil
 }
 
-// FindLink is the function FindLink on all links. A full name or ID needs no search.
-func (p *Plane) FindLink(word string, exact bool) (l Link, found bool, err error) {
-	x, err := p.linkIndex()
+// Find is the function FindLink on all links. A full name or ID needs no search.
+func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
+	x, err := s.linkIndex()
 	if err != nil {
 		return l, false, err
 	}
@@ -100,28 +103,28 @@ func (p *Plane) FindLink(word string, exact bool) (l Link, found bool, err error
 	return FindLink(x.sorted, word, false)
 }
 
-// Link returns the link of a machine.
-func (p *Plane) Link(machine string) (l Link, found bool, err error) {
-	x, err := p.linkIndex()
+// Get returns the link of a machine.
+func (s Links) Get(machine string) (l Link, found bool, err error) {
+	x, err := s.linkIndex()
 	l, found = x.Links[machine]
 	l.SSHArgs = slices.Clone(l.SSHArgs)
 	return l, found, err
 }
 
-// SaveLink adds or replaces the link of l.Machine. It removes any other link that points to the same host
+// Save adds or replaces the link of l.Machine. It removes any other link that points to the same host
 // and data directory, because a directory holds only one machine.
-func (p *Plane) SaveLink(ctx context.Context, l Link) error { return p.SaveLinks(ctx, []Link{l}) }
+func (s Links) Save(ctx context.Context, l Link) error { return s.SaveAll(ctx, []Link{l}) }
 
-// SaveLinks is like SaveLink for each link in turn, with one write.
-func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
+// SaveAll is like Save for each link in turn, with one write.
+func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	ids := make([]string, len(links))
 	for i, l := range links {
 		ids[i] = l.Machine
 	}
-	if err := p.noteMachines(ChangeLink, ids); err != nil {
+	if err := s.plane.Changes().noteMachines(ChangeLink, ids); err != nil {
 		return err
 	}
-	return p.updateLinks(ctx, func(m map[string]Link) {
+	return s.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
 			m[l.Machine], holder[l.Installation()] = l, l.Machine
@@ -140,8 +143,8 @@ type Attempt struct {
 }
 
 // RecordAttempts stores the attempts of linked machines, by ID, with one write.
-func (p *Plane) RecordAttempts(ctx context.Context, attempts map[string]Attempt) error {
-	return p.updateLinks(ctx, func(m map[string]Link) {
+func (s Links) RecordAttempts(ctx context.Context, attempts map[string]Attempt) error {
+	return s.updateLinks(ctx, func(m map[string]Link) {
 		for id, attempt := range attempts {
 			if l, ok := m[id]; ok {
 				l.Last = attempt.Last
@@ -152,9 +155,9 @@ func (p *Plane) RecordAttempts(ctx context.Context, attempts map[string]Attempt)
 	})
 }
 
-// UpdateLink applies change() to a machine's link. It does nothing if the machine is not linked.
-func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Link)) error {
-	return p.updateLinks(ctx, func(m map[string]Link) {
+// Update applies change() to a machine's link. It does nothing if the machine is not linked.
+func (s Links) Update(ctx context.Context, machine string, change func(*Link)) error {
+	return s.updateLinks(ctx, func(m map[string]Link) {
 		if l, ok := m[machine]; ok {
 			change(&l)
 			m[machine] = l
@@ -163,12 +166,12 @@ func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Lin
 }
 
 // copyLinks copies links from another Plane's state, without overwriting existing ones.
-func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
-	links, err := from.Links()
+func (s Links) copyLinks(ctx context.Context, from *Plane) error {
+	links, err := from.Links().All()
 	if err != nil || len(links) == 0 {
 		return err
 	}
-	return p.updateLinks(ctx, func(m map[string]Link) {
+	return s.updateLinks(ctx, func(m map[string]Link) {
 		for _, l := range links {
 			if _, ok := m[l.Machine]; !ok {
 				m[l.Machine] = l
@@ -177,27 +180,9 @@ func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
 	})
 }
 
-// ForgetMachines removes the links, addresses and unused admissions of machines that were deleted at the plane.
-func (p *Plane) ForgetMachines(ctx context.Context, machines ...string) error {
-	if err := p.noteMachines(ChangeDeleted, machines); err != nil {
-		return err
-	}
-	for _, dir := range []string{admissionDir, addressDir} {
-		for _, id := range machines {
-			if !wire.IsMachineID(id) {
-				continue
-			}
-			if err := os.Remove(p.file(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
-		}
-	}
-	return p.RemoveLinks(ctx, machines...)
-}
-
-// RemoveLinks removes the links of machines from this computer, with one write.
-func (p *Plane) RemoveLinks(ctx context.Context, machines ...string) error {
-	return p.updateLinks(ctx, func(m map[string]Link) {
+// Remove removes the links of machines from this computer, with one write.
+func (s Links) Remove(ctx context.Context, machines ...string) error {
+	return s.updateLinks(ctx, func(m map[string]Link) {
 		for _, id := range machines {
 			delete(m, id)
 		}
@@ -249,4 +234,10 @@ func (l Link) UninstallAtHost() []string {
 		args[2] = "ssh://" + l.Host
 	}
 	return args
+}
+
+// Has reports whether exactly one link has this name or ID.
+func (s Links) Has(machine string) bool {
+	_, found, _ := s.Find(machine, true) // the caller that needs the link reports the error
+	return found
 }

@@ -24,8 +24,8 @@ type linkChange struct {
 var errUnchanged = errors.New("no link has changed")
 
 // updateLinks applies change() to the links, and saves them if anything changed.
-func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) error {
-	w, own := &p.linkStore().writer, &linkChange{apply: change}
+func (s Links) updateLinks(ctx context.Context, change func(map[string]Link)) error {
+	w, own := &s.linkStore().writer, &linkChange{apply: change}
 	w.mu.Lock()
 	w.waiting = append(w.waiting, own)
 	w.mu.Unlock()
@@ -38,7 +38,7 @@ func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) e
 	w.mu.Unlock()
 	if len(changes) > 0 {
 		// Canceling one caller must not make the others fail. UpdateJSON has its own deadline.
-		err := p.writeLinks(context.WithoutCancel(ctx), changes)
+		err := s.writeLinks(context.WithoutCancel(ctx), changes)
 		for _, c := range changes {
 			c.err = err
 		}
@@ -46,9 +46,9 @@ func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) e
 	return own.err
 }
 
-func (p *Plane) writeLinks(ctx context.Context, changes []*linkChange) error {
+func (s Links) writeLinks(ctx context.Context, changes []*linkChange) error {
 	var f linkFile
-	err := p.update(ctx, "links.json", &f, func() error {
+	err := s.plane.update(ctx, "links.json", &f, func() error {
 		if f.Links == nil {
 			f.Links = map[string]Link{}
 		}

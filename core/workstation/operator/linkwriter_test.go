@@ -13,15 +13,15 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 	var group sync.WaitGroup
 	for i := range 100 {
 		group.Go(func() {
-			if err := p.SaveLink(ctx, Link{Machine: fmt.Sprint(i), Name: "web"}); err != nil {
+			if err := p.Links().Save(ctx, Link{Machine: fmt.Sprint(i), Name: "web"}); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	group.Wait()
-	err := errors.Join(p.RemoveLinks(ctx, "1", "2"), os.Link(p.file("links.json"), p.file("before")),
-		p.RemoveLinks(ctx, "1"), p.SaveLink(ctx, Link{Machine: "3", Name: "web"}), p.UpdateLink(ctx, "4", func(l *Link) { l.Name = "web" }))
-	if links, _ := p.Links(); err != nil || len(links) != 98 {
+	err := errors.Join(p.Links().Remove(ctx, "1", "2"), os.Link(p.file("links.json"), p.file("before")),
+		p.Links().Remove(ctx, "1"), p.Links().Save(ctx, Link{Machine: "3", Name: "web"}), p.Links().Update(ctx, "4", func(l *Link) { l.Name = "web" }))
+	if links, _ := p.Links().All(); err != nil || len(links) != 98 {
 		t.Fatal(len(links), err)
 	}
 	before, _ := os.Stat(p.file("before"))
@@ -36,16 +36,16 @@ func TestLookupOfOneLinkDoesNotParseAll(t *testing.T) {
 	for i := range links {
 		links[i] = Link{Machine: fmt.Sprint(i), Name: "web"}
 	}
-	if err := p.SaveLinks(t.Context(), links); err != nil {
+	if err := p.Links().SaveAll(t.Context(), links); err != nil {
 		t.Fatal(err)
 	}
-	if allocations := testing.AllocsPerRun(10, func() { p.Link("7") }); allocations > 100 {
+	if allocations := testing.AllocsPerRun(10, func() { p.Links().Get("7") }); allocations > 100 {
 		t.Errorf("a lookup makes %v allocations", allocations)
 	}
-	if err := p.UpdateLink(t.Context(), "7", func(l *Link) { l.Name = "db" }); err != nil {
+	if err := p.Links().Update(t.Context(), "7", func(l *Link) { l.Name = "db" }); err != nil {
 		t.Fatal(err)
 	}
-	if l, found, err := p.Link("7"); !found || l.Name != "db" {
+	if l, found, err := p.Links().Get("7"); !found || l.Name != "db" {
 		t.Errorf("got %+v, %v", l, err)
 	}
 }

@@ -19,60 +19,60 @@ type KeyRecord struct {
 	Since time.Time         `json:"since"` // when this computer has learned the key
 }
 
-// MachineKey returns the recorded signing key of a machine: this computer's, or else the team's. It is empty if there is
+// Key returns the recorded signing key of a machine: this computer's, or else the team's. It is empty if there is
 // none. It never comes from the plane (R37).
-func (p *Plane) MachineKey(machine string) (machinekey.Public, error) {
-	record, err := p.KeyRecord(machine)
+func (s Machines) Key(machine string) (machinekey.Public, error) {
+	record, err := s.KeyRecord(machine)
 	return record.Key, err
 }
 
-// KeyRecord is like MachineKey, but also says since when this computer has the key.
-func (p *Plane) KeyRecord(machine string) (record KeyRecord, err error) {
+// KeyRecord is like Key, but also says since when this computer has the key.
+func (s Machines) KeyRecord(machine string) (record KeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return record, nil
 	}
-	shared, err := p.sharedMachines()
+	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return record, err
 	}
 	record = KeyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
-	err = durable.ReadJSON(p.file(keyDir, machine), &record)
+	err = durable.ReadJSON(s.plane.file(keyDir, machine), &record)
 	return record, err
 }
 
-// KeepMachineKey records a key that is proven to be the machine's, also for the team. An empty key says that the machine
+// KeepKey records a key that is proven to be the machine's, also for the team. An empty key says that the machine
 // signs nothing.
-func (p *Plane) KeepMachineKey(machine string, key machinekey.Public) error {
+func (s Machines) KeepKey(machine string, key machinekey.Public) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
 	if _, err := key.SSH(); err != nil && key != "" {
 		return err
 	}
-	if old, err := p.MachineKey(machine); err == nil && old == key {
+	if old, err := s.Key(machine); err == nil && old == key {
 		return nil
 	}
-	return p.changeMachineKey(machine, key)
+	return s.changeMachineKey(machine, key)
 }
 
-// ForgetMachineKey makes a machine's unsigned results and output count again. Only a later order or SSH connection
+// ForgetKey makes a machine's unsigned results and output count again. Only a later order or SSH connection
 // teaches the key anew.
-func (p *Plane) ForgetMachineKey(machine string) error {
+func (s Machines) ForgetKey(machine string) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	return p.changeMachineKey(machine, "")
+	return s.changeMachineKey(machine, "")
 }
 
-func (p *Plane) changeMachineKey(machine string, key machinekey.Public) error {
-	if err := p.noteForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
+func (s Machines) changeMachineKey(machine string, key machinekey.Public) error {
+	if err := s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
 		return err
 	}
-	return p.writeMachineKey(machine, KeyRecord{key, time.Now().Truncate(time.Millisecond)})
+	return s.writeMachineKey(machine, KeyRecord{key, time.Now().Truncate(time.Millisecond)})
 }
 
-func (p *Plane) writeMachineKey(machine string, record KeyRecord) error {
-	dir, err := p.subdir(keyDir)
+func (s Machines) writeMachineKey(machine string, record KeyRecord) error {
+	dir, err := s.plane.subdir(keyDir)
 	if err != nil {
 		return err
 	}
@@ -80,21 +80,21 @@ func (p *Plane) writeMachineKey(machine string, record KeyRecord) error {
 }
 
 // copyMachineKeys copies the keys from another Plane's state, without overwriting existing ones.
-func (p *Plane) copyMachineKeys(from *Plane) error {
+func (s Machines) copyMachineKeys(from *Plane) error {
 	if Exists(from.file(proofsFile)) {
-		if err := p.ExpectProofs(); err != nil {
+		if err := s.ExpectProofs(); err != nil {
 			return err
 		}
 	}
 	for _, machine := range from.machinesIn(keyDir) {
-		if Exists(p.file(keyDir, machine)) {
+		if Exists(s.plane.file(keyDir, machine)) {
 			continue
 		}
-		record, err := from.KeyRecord(machine)
+		record, err := from.Machines().KeyRecord(machine)
 		if err != nil {
 			return err
 		}
-		if err := p.writeMachineKey(machine, record); err != nil {
+		if err := s.writeMachineKey(machine, record); err != nil {
 			return err
 		}
 	}
@@ -106,15 +106,15 @@ func (p *Plane) copyMachineKeys(from *Plane) error {
 const proofsFile = "passes-proofs"
 
 // ExpectProofs records that the plane passes on the signatures of results.
-func (p *Plane) ExpectProofs() error {
-	if p.noState != nil || Exists(p.file(proofsFile)) {
+func (s Machines) ExpectProofs() error {
+	if s.plane.noState != nil || Exists(s.plane.file(proofsFile)) {
 		return nil
 	}
-	return durable.WriteFile(p.file(proofsFile), nil, 0o600)
+	return durable.WriteFile(s.plane.file(proofsFile), nil, 0o600)
 }
 
 // ExpectsProofs reports whether a result without any signature is suspect. A team with a chain needs a plane that passes
 // on signatures.
-func (p *Plane) ExpectsProofs() bool {
-	return Exists(p.file(proofsFile)) || Exists(p.file(teamChainedFile))
+func (s Machines) ExpectsProofs() bool {
+	return Exists(s.plane.file(proofsFile)) || Exists(s.plane.file(teamChainedFile))
 }

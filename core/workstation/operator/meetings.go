@@ -13,6 +13,12 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
+// Meetings has the meetings that may be open.
+type Meetings struct{ plane *Plane }
+
+// Meetings returns that part of the plane's state.
+func (p *Plane) Meetings() Meetings { return Meetings{p} }
+
 // Meeting is the local record of a meeting that may be open, so that further commands need no order. It contains the key
 // that logs in there, and nowhere else.
 type Meeting struct {
@@ -24,43 +30,43 @@ type Meeting struct {
 
 const meetingDir = "meetings"
 
-// Meeting returns the record for a machine, or nil. It removes a record whose time is over.
-func (p *Plane) Meeting(machine string) *Meeting {
+// Get returns the record for a machine, or nil. It removes a record whose time is over.
+func (s Meetings) Get(machine string) *Meeting {
 	var m *Meeting
-	if !wire.IsMachineID(machine) || durable.ReadJSON(p.file(meetingDir, machine), &m) != nil || m == nil {
+	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.file(meetingDir, machine), &m) != nil || m == nil {
 		return nil // a new meeting replaces a damaged record
 	}
 	if time.Now().After(m.Until) {
-		p.DropMeeting(m)
+		s.Drop(m)
 		return nil
 	}
 	return m
 }
 
-// Meetings returns all records.
-func (p *Plane) Meetings() (all []*Meeting) {
-	for _, machine := range p.machinesIn(meetingDir) {
-		if m := p.Meeting(machine); m != nil {
+// All returns all records.
+func (s Meetings) All() (all []*Meeting) {
+	for _, machine := range s.plane.machinesIn(meetingDir) {
+		if m := s.Get(machine); m != nil {
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-// KeepMeeting writes a record. The caller holds LockMeetings.
-func (p *Plane) KeepMeeting(m *Meeting) error { return writeJSON(p.file(meetingDir, m.Machine), m) }
+// Keep writes a record. The caller holds Lock.
+func (s Meetings) Keep(m *Meeting) error { return writeJSON(s.plane.file(meetingDir, m.Machine), m) }
 
-// DropMeeting removes a record, unless a later one has replaced it. A record that stays costs the next command a request.
-func (p *Plane) DropMeeting(m *Meeting) {
+// Drop removes a record, unless a later one has replaced it. A record that stays costs the next command a request.
+func (s Meetings) Drop(m *Meeting) {
 	var stored Meeting
-	if durable.ReadJSON(p.file(meetingDir, m.Machine), &stored) == nil && stored.Order == m.Order {
-		os.Remove(p.file(meetingDir, m.Machine))
+	if durable.ReadJSON(s.plane.file(meetingDir, m.Machine), &stored) == nil && stored.Order == m.Order {
+		os.Remove(s.plane.file(meetingDir, m.Machine))
 	}
 }
 
-// LockMeetings lets one command at a time ask for meetings, so that commands which start together share one.
-func (p *Plane) LockMeetings(ctx context.Context) (unlock func(), err error) {
-	dir, err := p.subdir(meetingDir)
+// Lock lets one command at a time ask for meetings, so that commands which start together share one.
+func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
+	dir, err := s.plane.subdir(meetingDir)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			}
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
 			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
-				a.KeepURLs(ctx, "", "https://also.example"), a.SaveLink(ctx, Link{Machine: id, Host: "box"})); err != nil {
+				a.KeepURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
 			b := move(a, "https://b.example")

@@ -15,17 +15,17 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	id := wire.NewMachineID()
 	want := Address{Name: "laptop", Value: "aa.age1", Version: "2.0.0"}
-	if a, err := p.Address(id); err != nil || a != (Address{}) {
+	if a, err := p.Machines().Address(id); err != nil || a != (Address{}) {
 		t.Fatalf("%+v, %v", a, err)
 	}
-	if err := p.KeepAddress(id, want); err != nil {
+	if err := p.Machines().KeepAddress(id, want); err != nil {
 		t.Fatal(err)
 	}
 	st, err := os.Stat(filepath.Join(p.dir, addressDir, id))
 	if err != nil || st.Mode().Perm() != 0o600 {
 		t.Error(st, err)
 	}
-	if err := p.KeepAddress("../session", want); err == nil {
+	if err := p.Machines().KeepAddress("../session", want); err == nil {
 		t.Error("a path is accepted as a machine ID")
 	}
 	if err := p.Follow(t.Context(), d, "https://b.example"); err != nil {
@@ -34,7 +34,7 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	if p, err = d.OpenPlane("https://b.example"); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := p.Address(id); err != nil || a != want {
+	if a, err := p.Machines().Address(id); err != nil || a != want {
 		t.Errorf("%+v, %v", a, err)
 	}
 }

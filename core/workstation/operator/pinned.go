@@ -46,7 +46,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 		if ok, err := hasPin(p.RootsPEM(), pin); ok || err != nil {
 			return p, err
 		}
-		if url = p.URL(); p.Person() != "" {
+		if url = p.URL(); p.Login().Person() != "" {
 			return nil, differsFromLogin(url)
 		}
 	case !errors.Is(err, ErrNoPlane):

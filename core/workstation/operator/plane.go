@@ -12,19 +12,18 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Plane is the local state for one plane. Each plane has its own directory, with the files "plane.json",
-// "session" and "links.json".
+// Plane is the local state for one plane. Its own methods concern the URL, the root certificates and the audit log.
+// Every other subject has a type: Login, Links, Machines, Admissions, Meetings and BatchDirs, and for the team, Membership,
+// Entries, Changes and Lists.
 type Plane struct {
 	dir string
 	rec planeRecord
@@ -126,7 +125,7 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 	}
 	p := &Plane{dir: dir}
 	first := !Exists(p.file("plane.json"))
-	if err := p.KeepLogin(ctx, url, rootsPEM, key, a); err != nil {
+	if err := p.Login().Keep(ctx, url, rootsPEM, key, a); err != nil {
 		return nil, err
 	}
 	p.copyFromOtherURLs(ctx, first)
@@ -141,10 +140,10 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.rec.Expires, a.rec.Expires) })
 	for _, other := range others {
 		if !hasLinks { // copy the links only once, so that deleted links do not reappear
-			p.copyLinks(ctx, other)
-			p.copyTeam(other)
+			p.Links().copyLinks(ctx, other)
+			p.Membership().copyTeam(other)
 		}
-		p.copyAddresses(other)
+		p.Machines().copyAddresses(other)
 		p.BatchDirs().copyFrom(other.BatchDirs())
 		if !first {
 			continue
@@ -182,90 +181,6 @@ func (p *Plane) URL() string { return p.rec.URL }
 // stands for the root certificates of the operating system.
 func (p *Plane) RootsPEM() string { return p.rec.RootsPEM }
 
-// Person returns the name of the person who logged in last.
-func (p *Plane) Person() string { return p.rec.Person }
-
-// Key returns the fingerprint of the key with which the person last logged in.
-func (p *Plane) Key() string { return p.rec.Key }
-
-// PublicKey returns the last login's public key in authorized_keys format. It returns "" if that login used an
-// old version of fleet, which did not store the key.
-func (p *Plane) PublicKey() string { return p.rec.PublicKey }
-
-// KeepKey stores the public key that was used to log in, in authorized_keys format.
-func (p *Plane) KeepKey(ctx context.Context, authorized string) error {
-	return p.update(ctx, "plane.json", &p.rec, func() error {
-		p.rec.PublicKey = authorized
-		return nil
-	})
-}
-
-// KeyFile returns the path that was given with --key at the last login, or "" if there was none.
-func (p *Plane) KeyFile() string {
-	b, err := durable.ReadPrivate(p.file("login-key"), 4096)
-	if err != nil {
-		return "" // ignore the error: the person can still pass --key
-	}
-	return strings.TrimSuffix(string(b), "\n")
-}
-
-// SetKeyFile remembers the path to the login key, or forgets it if the path is empty. The path is in a file
-// of its own, because older versions of fleet refuse unknown fields in plane.json.
-func (p *Plane) SetKeyFile(path string) error {
-	if path == "" {
-		return durable.Remove(p.file("login-key"))
-	}
-	return durable.WriteFile(p.file("login-key"), []byte(path+"\n"), 0o600)
-}
-
-// Session returns the login session's token. If the session is missing or expired, the error tells the person
-// to log in.
-func (p *Plane) Session() (secret.Text, error) {
-	need := func(format string) error {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, p.rec.URL).WithHint("fleet login %s", printable.Shell(p.rec.URL))
-	}
-	b, err := durable.ReadPrivate(p.file("session"), 4096)
-	if errors.Is(err, fs.ErrNotExist) {
-		return secret.Text{}, need("not logged in to the plane %s")
-	}
-	if err != nil {
-		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
-	}
-	if p.SessionSeemsOver() {
-		return secret.Text{}, need("the login session at the plane %s has expired")
-	}
-	return secret.Of(string(b)), nil
-}
-
-// SessionSeemsOver reports whether the session has expired by this computer's clock.
-func (p *Plane) SessionSeemsOver() bool {
-	at, err := time.Parse(time.RFC3339Nano, p.rec.Expires)
-	return err == nil && time.Now().After(at)
-}
-
-// ReadSecret reads a secret from a file. It fails if other accounts can access the file, and suggests the
-// chmod command that fixes this.
-func ReadSecret(path string) ([]byte, error) {
-	b, err := durable.ReadSecret(path, 4096)
-	if st, serr := os.Stat(path); errors.Is(err, durable.ErrNotPrivate) && serr == nil && st.Mode().Perm()&0o077 != 0 {
-		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", printable.Shell(path))
-	}
-	return textfile.Decode(b), err
-}
-
-// TokenFile reads an automation token from a private file.
-func TokenFile(path string) (secret.Text, error) {
-	b, err := ReadSecret(path)
-	if err != nil {
-		return secret.Text{}, fmt.Errorf("cannot read the token file: %w", err)
-	}
-	t := secret.Of(string(b))
-	if t.Empty() {
-		return t, fmt.Errorf("cannot read the token file: %s is empty", path)
-	}
-	return t, nil
-}
-
 // AuditHead returns the last audit entry that was verified on this computer. Seq is 0 if
 // there is none.
 func (p *Plane) AuditHead() wire.AuditHead {
@@ -299,7 +214,7 @@ func (p *Plane) SetRoots(ctx context.Context, roots string) error {
 	if err != nil {
 		return err
 	}
-	return p.NoteForTeam(TeamChange{Kind: ChangePlane})
+	return p.Changes().Note(TeamChange{Kind: ChangePlane})
 }
 
 // KeepOnlyRoots stops trusting the root certificates that are not in the given PEM text. It adds none, and changes
@@ -321,7 +236,7 @@ func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
 	if err != nil || p.rec.RootsPEM == before {
 		return err
 	}
-	return p.NoteForTeam(TeamChange{Kind: ChangePlane})
+	return p.Changes().Note(TeamChange{Kind: ChangePlane})
 }
 
 // Follow switches to the plane's new URL and makes it the default. It copies the plane's local state,
@@ -345,10 +260,10 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 			return fmt.Errorf("cannot copy the local state for the plane's new URL: %w", err)
 		}
 	}
-	if err := n.copyAddresses(p); err != nil {
+	if err := n.Machines().copyAddresses(p); err != nil {
 		return fmt.Errorf("cannot copy the stored order addresses for the plane's new URL: %w", err)
 	}
-	if err := n.copyTeam(p); err != nil {
+	if err := n.Membership().copyTeam(p); err != nil {
 		return fmt.Errorf("cannot copy the choice of a team for the plane's new URL: %w", err)
 	}
 	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
@@ -361,7 +276,7 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	}
 	n.team.view = p.team.view
 	n.team.changed = p.team.changed
-	if err := n.NoteForTeam(TeamChange{Kind: ChangePlane}); err != nil {
+	if err := n.Changes().Note(TeamChange{Kind: ChangePlane}); err != nil {
 		return err
 	}
 	return d.SetDefaultPlane(url)
@@ -378,3 +293,17 @@ func (d Dirs) SetDefaultPlane(url string) error {
 
 // maxMoved is the largest file that Follow copies, in bytes.
 const maxMoved = 64 << 20
+
+// Team returns the plane's team, or nil.
+func (p *Plane) Team() *teamdir.View { return p.team.view }
+
+// machinesIn returns the IDs that have a file in one of the plane's directories.
+func (p *Plane) machinesIn(dir string) (ids []string) {
+	entries, _ := os.ReadDir(p.file(dir)) // the directory is created with its first file
+	for _, e := range entries {
+		if wire.IsMachineID(e.Name()) {
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids
+}

@@ -44,7 +44,7 @@ func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
 	}
 	s.URL = url
 	known, err := d.OpenPlane(url)
-	if url == v.Settings.Plane && (err != nil || known.Person() == "") {
+	if url == v.Settings.Plane && (err != nil || known.Login().Person() == "") {
 		s.Pin = cmp.Or(s.Pin, v.Settings.Pin)
 	}
 	return s, nil

@@ -79,59 +79,59 @@ func parseSessions(text, expires string) (all []retiredSession) {
 	return all
 }
 
-func (p *Plane) sessionsIn(name string) ([]retiredSession, error) {
-	text, err := readExposed(p.file(name))
-	return parseSessions(text, p.rec.Expires), err
+func (s Login) sessionsIn(name string) ([]retiredSession, error) {
+	text, err := readExposed(s.plane.file(name))
+	return parseSessions(text, s.plane.rec.Expires), err
 }
 
 // writeRetired replaces retiredFile. The caller holds the lock of plane.json.
-func (p *Plane) writeRetired(all []retiredSession) error {
+func (s Login) writeRetired(all []retiredSession) error {
 	if len(all) == 0 {
-		return durable.Remove(p.file(retiredFile))
+		return durable.Remove(s.plane.file(retiredFile))
 	}
 	var b strings.Builder
-	for _, s := range all[max(0, len(all)-maxRetired):] {
-		b.WriteString(s.token.Reveal() + " " + s.expires + "\n")
+	for _, session := range all[max(0, len(all)-maxRetired):] {
+		b.WriteString(session.token.Reveal() + " " + session.expires + "\n")
 	}
-	return durable.WriteFile(p.file(retiredFile), []byte(b.String()), 0o600)
+	return durable.WriteFile(s.plane.file(retiredFile), []byte(b.String()), 0o600)
 }
 
 // retireSession copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
 // the lock of plane.json.
-func (p *Plane) retireSession() error {
-	earlier, err := p.sessionsIn(retiredFile)
+func (s Login) retireSession() error {
+	earlier, err := s.sessionsIn(retiredFile)
 	if err != nil {
 		return err
 	}
-	current, err := p.sessionsIn("session")
+	current, err := s.sessionsIn("session")
 	if err != nil {
 		return err
 	}
-	return p.writeRetired(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
+	return s.writeRetired(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
 }
 
-// Logout stops using the login session on this computer. EndSessions then ends it at the plane. Everything else that is
+// End stops using the login session on this computer. EndSessions then ends it at the plane. Everything else that is
 // stored about the plane stays.
-func (p *Plane) Logout(ctx context.Context) error {
-	return p.update(ctx, "plane.json", &p.rec, func() error {
-		if err := p.retireSession(); err != nil {
+func (s Login) End(ctx context.Context) error {
+	return s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
+		if err := s.retireSession(); err != nil {
 			return err
 		}
-		for _, m := range p.Meetings() {
-			p.DropMeeting(m)
+		for _, m := range s.plane.Meetings().All() {
+			s.plane.Meetings().Drop(m)
 		}
-		return durable.Remove(p.file("session"))
+		return durable.Remove(s.plane.file("session"))
 	})
 }
 
 // EndSessions ends all sessions that this computer has for the plane, except the current one. That includes sessions
 // from the plane's other URLs. After an error, another call continues with the sessions that are left.
-func (p *Plane) EndSessions(ctx context.Context) error {
-	all, err := p.unusedSessions()
+func (s Login) EndSessions(ctx context.Context) error {
+	all, err := s.unusedSessions()
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM()})
+	client, err := planeclient.New(planeclient.Options{URL: s.plane.URL(), RootsPEM: s.plane.RootsPEM()})
 	if err != nil {
 		return err
 	}
@@ -139,43 +139,43 @@ func (p *Plane) EndSessions(ctx context.Context) error {
 
 	ended := map[secret.Digest]bool{}
 	var planeErr error
-	for _, s := range all {
+	for _, session := range all {
 		// The plane is asked about an expired session too, because this computer's clock may be wrong.
-		err := client.As(s.token).Logout(ctx)
-		if err != nil && fault.Of(err).Code != wire.CodeLoginRequired && !s.expired() {
+		err := client.As(session.token).Logout(ctx)
+		if err != nil && fault.Of(err).Code != wire.CodeLoginRequired && !session.expired() {
 			planeErr = err
 			break
 		}
-		ended[s.token.Digest()] = true
+		ended[session.token.Digest()] = true
 	}
-	err = p.update(context.WithoutCancel(ctx), "plane.json", &p.rec, func() error {
-		left, err := p.sessionsIn(retiredFile)
+	err = s.plane.update(context.WithoutCancel(ctx), "plane.json", &s.plane.rec, func() error {
+		left, err := s.sessionsIn(retiredFile)
 		if err != nil {
 			return err
 		}
-		return p.writeRetired(slices.DeleteFunc(left, func(s retiredSession) bool { return ended[s.token.Digest()] }))
+		return s.writeRetired(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
 	})
 	return cmp.Or(planeErr, err)
 }
 
 // unusedSessions returns the sessions that EndSessions ends.
-func (p *Plane) unusedSessions() ([]retiredSession, error) {
-	all, err := p.sessionsIn(retiredFile)
+func (s Login) unusedSessions() ([]retiredSession, error) {
+	all, err := s.sessionsIn(retiredFile)
 	if err != nil {
 		return nil, err
 	}
-	for _, other := range p.otherLogins() {
+	for _, other := range s.plane.otherLogins() {
 		for _, name := range []string{"session", retiredFile} {
-			more, err := other.sessionsIn(name)
+			more, err := other.Login().sessionsIn(name)
 			if err != nil {
 				return nil, err
 			}
 			all = append(all, slices.DeleteFunc(more, retiredSession.expired)...)
 		}
 	}
-	current, err := p.sessionsIn("session")
+	current, err := s.sessionsIn("session")
 	for _, c := range current {
-		all = slices.DeleteFunc(all, func(s retiredSession) bool { return s.token.Digest() == c.token.Digest() })
+		all = slices.DeleteFunc(all, func(session retiredSession) bool { return session.token.Digest() == c.token.Digest() })
 	}
 	return all, err
 }

@@ -44,18 +44,18 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	if err != nil || p.URL() != "https://a.example" {
 		t.Fatal(p, err)
 	}
-	if tok, err := p.Session(); err != nil || tok.Reveal() != "fs_abc" {
+	if tok, err := p.Login().Session(); err != nil || tok.Reveal() != "fs_abc" {
 		t.Fatal(err)
 	}
 	p = login(t, d, "https://a.example", time.Now().Add(-time.Second))
-	if _, err := p.Session(); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatalf("an ended session was used: %v", err)
 	}
 	login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	if err := p.Logout(t.Context()); err != nil {
+	if err := p.Login().End(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Session(); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatal(err)
 	}
 	if err := os.Chmod(filepath.Join(p.dir, "plane.json"), 0o644); err != nil {
@@ -69,15 +69,15 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 func TestStateIsPerPlane(t *testing.T) {
 	d := dirs(t)
 	a := login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	if err := a.SaveLink(t.Context(), Link{Machine: "m_a", Name: "box"}); err != nil {
+	if err := a.Links().Save(t.Context(), Link{Machine: "m_a", Name: "box"}); err != nil {
 		t.Fatal(err)
 	}
 	b := login(t, d, "https://b.example:8443", time.Now().Add(time.Hour))
-	if l, err := b.Links(); err != nil || len(l) != 0 {
+	if l, err := b.Links().All(); err != nil || len(l) != 0 {
 		t.Fatal(l, err)
 	}
 	if p, err := d.OpenPlane("HTTPS://A.example:443/"); err == nil {
-		if l, _ := p.Links(); len(l) != 1 {
+		if l, _ := p.Links().All(); len(l) != 1 {
 			t.Fatal(l)
 		}
 	} else {
@@ -98,12 +98,12 @@ func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 			t.Fatal(err)
 		}
 		if login[0] != "b" {
-			if err := p.SaveLink(t.Context(), Link{Machine: "m_" + login[0]}); err != nil {
+			if err := p.Links().Save(t.Context(), Link{Machine: "m_" + login[0]}); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if l, err := p.Links(); err != nil || len(l) != 1 || l[0].Machine != "m_a" {
+	if l, err := p.Links().All(); err != nil || len(l) != 1 || l[0].Machine != "m_a" {
 		t.Errorf("%v, %v", l, err)
 	}
 	if u, err := p.URLs(); err != nil || !slices.Equal(u.Known, []string{"https://b.example", "https://a.example"}) {
@@ -117,13 +117,13 @@ func TestConcurrentLinkUpdatesLoseNone(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
-			if err := p.SaveLink(context.Background(), Link{Machine: fmt.Sprint("m_", i)}); err != nil {
+			if err := p.Links().Save(context.Background(), Link{Machine: fmt.Sprint("m_", i)}); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	wg.Wait()
-	if l, err := p.Links(); err != nil || len(l) != 20 {
+	if l, err := p.Links().All(); err != nil || len(l) != 20 {
 		t.Fatal(len(l), err)
 	}
 }
@@ -140,11 +140,11 @@ func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 	now := old
 	now.Machine = "m_new"
 	for _, l := range []Link{old, account, port, without, now, now} {
-		if err := p.SaveLink(t.Context(), l); err != nil {
+		if err := p.Links().Save(t.Context(), l); err != nil {
 			t.Fatal(err)
 		}
 	}
-	links, err := p.Links()
+	links, err := p.Links().All()
 	var ids []string
 	for _, l := range links {
 		ids = append(ids, l.Machine)

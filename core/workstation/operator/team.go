@@ -74,7 +74,7 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 	var all []*Plane
 	for _, e := range entries {
 		p := &Plane{dir: filepath.Join(planes, e.Name())}
-		choice, err := p.TeamChoice()
+		choice, err := p.Membership().Choice()
 		if err != nil {
 			return nil, err
 		}

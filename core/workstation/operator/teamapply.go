@@ -48,17 +48,17 @@ func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err err
 }
 
 // sharedMachines returns the applied entries by ID. The caller must not change them.
-func (p *Plane) sharedMachines() (map[string]sharedMachine, error) {
-	p.team.mu.Lock()
-	defer p.team.mu.Unlock()
-	if p.team.shared != nil {
-		return p.team.shared, nil
+func (s Entries) sharedMachines() (map[string]sharedMachine, error) {
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	if s.plane.team.shared != nil {
+		return s.plane.team.shared, nil
 	}
 	shared := map[string]sharedMachine{}
-	if err := durable.ReadJSON(p.file(teamSharedFile), &shared); err != nil {
+	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &shared); err != nil {
 		return nil, err
 	}
-	p.team.shared = shared
+	s.plane.team.shared = shared
 	return shared, nil
 }
 
@@ -72,34 +72,34 @@ type application struct {
 	after   map[string]sharedMachine
 }
 
-func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines []teamdir.Machine) error {
+func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines []teamdir.Machine) error {
 	a := application{choice: choice, unsaved: map[string]bool{}, before: map[string]sharedMachine{}, after: map[string]sharedMachine{}}
-	if err := durable.ReadJSON(p.file(teamSharedFile), &a.before); err != nil {
+	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &a.before); err != nil {
 		return err
 	}
-	changes, err := p.TeamChanges()
+	changes, err := s.plane.Changes().All()
 	if err != nil {
 		return err
 	}
 	for _, change := range changes {
 		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAddress, ChangeKey, ChangeLabel}, change.Kind)
 	}
-	if err := p.updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
+	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
 		return err
 	}
 	for _, m := range machines {
-		if err := p.applyAddress(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
+		if err := s.applyAddress(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
 			return err
 		}
-		if err := p.applyKey(m, a.before[m.ID]); err != nil {
+		if err := s.applyKey(m, a.before[m.ID]); err != nil {
 			return err
 		}
 	}
-	p.team.mu.Lock()
-	defer p.team.mu.Unlock()
-	p.team.shared = nil
-	p.team.byName = nil
-	return writeJSON(p.file(teamSharedFile), a.after)
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	s.plane.team.shared = nil
+	s.plane.team.byName = nil
+	return writeJSON(s.plane.file(teamSharedFile), a.after)
 }
 
 func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machine) {
@@ -171,8 +171,8 @@ func (choice TeamChoice) allows(l *teamdir.Link) bool {
 }
 
 // applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.
-func (p *Plane) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool) error {
-	path := p.file(addressDir, m.ID)
+func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool) error {
+	path := s.plane.file(addressDir, m.ID)
 	if unsaved || !Exists(path) {
 		return nil
 	}
@@ -193,13 +193,13 @@ func (p *Plane) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool)
 	if changed == local {
 		return nil
 	}
-	return p.writeAddress(m.ID, changed)
+	return s.plane.Machines().writeAddress(m.ID, changed)
 }
 
 // applyKey keeps a local key from hiding a change of the team's. MachineKey reads the team's by itself.
-func (p *Plane) applyKey(m teamdir.Machine, was sharedMachine) error {
-	path := p.file(keyDir, m.ID)
-	if m.Key == was.Key && !m.Deleted || !Exists(path) || p.HasTeamChange(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
+func (s Entries) applyKey(m teamdir.Machine, was sharedMachine) error {
+	path := s.plane.file(keyDir, m.ID)
+	if m.Key == was.Key && !m.Deleted || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
 		return nil
 	}
 	return durable.Remove(path)

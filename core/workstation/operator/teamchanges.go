@@ -11,9 +11,14 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
+
+// Changes has the local changes that the team's directory lacks.
+type Changes struct{ plane *Plane }
+
+// Changes returns that part of the plane's state.
+func (p *Plane) Changes() Changes { return Changes{p} }
 
 // TeamChange is a local change that the team's directory does not have yet. Saving it needs a signature, which can
 // fail. A command therefore notes the change first, and fleet team save removes the note after it has written the entry.
@@ -50,12 +55,12 @@ func (c TeamChange) file() string {
 	return c.Kind + "-" + hex.EncodeToString(sum[:16])
 }
 
-// NoteForTeam notes changes. It does nothing if the plane has no team.
-func (p *Plane) NoteForTeam(changes ...TeamChange) error {
-	if len(changes) == 0 || !Exists(p.file(teamChoiceFile)) {
+// Note notes changes. It does nothing if the plane has no team.
+func (s Changes) Note(changes ...TeamChange) error {
+	if len(changes) == 0 || !Exists(s.plane.file(teamChoiceFile)) {
 		return nil
 	}
-	dir, err := p.subdir(teamPendingDir)
+	dir, err := s.plane.subdir(teamPendingDir)
 	if err != nil {
 		return err
 	}
@@ -64,31 +69,31 @@ func (p *Plane) NoteForTeam(changes ...TeamChange) error {
 			return err
 		}
 	}
-	if p.team.view != nil && p.team.changed != nil {
-		p.team.changed.Store(p)
+	if s.plane.team.view != nil && s.plane.team.changed != nil {
+		s.plane.team.changed.Store(s.plane)
 	}
 	return nil
 }
 
 // noteForChainedTeam notes changes that only a team with a chain of lists can hold.
-func (p *Plane) noteForChainedTeam(changes ...TeamChange) error {
-	if !Exists(p.file(teamChainedFile)) {
+func (s Changes) noteForChainedTeam(changes ...TeamChange) error {
+	if !Exists(s.plane.file(teamChainedFile)) {
 		return nil
 	}
-	return p.NoteForTeam(changes...)
+	return s.Note(changes...)
 }
 
-func (p *Plane) noteMachines(kind string, ids []string) error {
+func (s Changes) noteMachines(kind string, ids []string) error {
 	changes := make([]TeamChange, len(ids))
 	for i, id := range ids {
 		changes[i] = TeamChange{Kind: kind, Subject: id}
 	}
-	return p.NoteForTeam(changes...)
+	return s.Note(changes...)
 }
 
-// TeamChanges returns the noted changes, sorted by kind.
-func (p *Plane) TeamChanges() ([]TeamChange, error) {
-	entries, err := os.ReadDir(p.file(teamPendingDir))
+// All returns the noted changes, sorted by kind.
+func (s Changes) All() ([]TeamChange, error) {
+	entries, err := os.ReadDir(s.plane.file(teamPendingDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
@@ -98,7 +103,7 @@ func (p *Plane) TeamChanges() ([]TeamChange, error) {
 			continue // it is being written
 		}
 		var change TeamChange
-		if err := durable.ReadJSON(p.file(teamPendingDir, e.Name()), &change); err != nil {
+		if err := durable.ReadJSON(s.plane.file(teamPendingDir, e.Name()), &change); err != nil {
 			return nil, err
 		}
 		if change.Kind != "" { // another command may just have saved it
@@ -108,15 +113,15 @@ func (p *Plane) TeamChanges() ([]TeamChange, error) {
 	return changes, nil
 }
 
-// HasTeamChange reports whether a change is noted.
-func (p *Plane) HasTeamChange(change TeamChange) bool {
-	return Exists(p.file(teamPendingDir, change.file()))
+// Has reports whether a change is noted.
+func (s Changes) Has(change TeamChange) bool {
+	return Exists(s.plane.file(teamPendingDir, change.file()))
 }
 
-// DropTeamChanges removes notes, because the changes are saved or are not meant for the team.
-func (p *Plane) DropTeamChanges(changes ...TeamChange) error {
+// Drop removes notes, because the changes are saved or are not meant for the team.
+func (s Changes) Drop(changes ...TeamChange) error {
 	for _, change := range changes {
-		err := os.Remove(p.file(teamPendingDir, change.file()))
+		err := os.Remove(s.plane.file(teamPendingDir, change.file()))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot write state: %w", err)
 		}
@@ -125,12 +130,12 @@ func (p *Plane) DropTeamChanges(changes ...TeamChange) error {
 }
 
 // Unshared returns the changes that would give the team the links, addresses and keys that only this computer has.
-func (p *Plane) Unshared() ([]TeamChange, error) {
-	shared, err := p.sharedMachines()
+func (s Changes) Unshared() ([]TeamChange, error) {
+	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return nil, err
 	}
-	links, err := p.Links()
+	links, err := s.plane.Links().All()
 	if err != nil {
 		return nil, err
 	}
@@ -140,26 +145,20 @@ func (p *Plane) Unshared() ([]TeamChange, error) {
 			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.Machine})
 		}
 	}
-	for _, id := range p.machinesIn(addressDir) {
+	for _, id := range s.plane.machinesIn(addressDir) {
 		if shared[id].Address == "" {
 			changes = append(changes, TeamChange{Kind: ChangeAddress, Subject: id})
 		}
 	}
-	for _, id := range p.machinesIn(keyDir) {
-		if shared[id].Key == "" && Exists(p.file(teamChainedFile)) {
+	for _, id := range s.plane.machinesIn(keyDir) {
+		if shared[id].Key == "" && Exists(s.plane.file(teamChainedFile)) {
 			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
 		}
 	}
 	return changes, nil
 }
 
-// machinesIn returns the IDs that have a file in one of the plane's directories.
-func (p *Plane) machinesIn(dir string) (ids []string) {
-	entries, _ := os.ReadDir(p.file(dir)) // the directory is created with its first file
-	for _, e := range entries {
-		if wire.IsMachineID(e.Name()) {
-			ids = append(ids, e.Name())
-		}
-	}
-	return ids
+// NoteName notes for the team that a person has given a machine this name, or has confirmed it.
+func (s Changes) NoteName(machine, name string) error {
+	return s.Note(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
 }

@@ -9,11 +9,18 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
+
+// Membership has the person's choice of a team, and how this computer follows it.
+type Membership struct{ plane *Plane }
+
+// Membership returns that part of the plane's state.
+func (p *Plane) Membership() Membership { return Membership{p} }
 
 // A plane's files that concern its team.
 const (
@@ -50,45 +57,42 @@ type planeTeam struct {
 	inForce *teamlist.InForce        // likewise
 }
 
-// Team returns the plane's team, or nil.
-func (p *Plane) Team() *teamdir.View { return p.team.view }
-
-// TeamChoice returns the person's decisions. They are empty if the plane has no team.
-func (p *Plane) TeamChoice() (choice TeamChoice, err error) {
-	err = durable.ReadJSON(p.file(teamChoiceFile), &choice)
+// Choice returns the person's decisions. They are empty if the plane has no team.
+func (s Membership) Choice() (choice TeamChoice, err error) {
+	err = durable.ReadJSON(s.plane.file(teamChoiceFile), &choice)
 	return choice, err
 }
 
 // AwaitsConfirmation reports whether the team's link of a machine runs a program that the person has not confirmed.
-func (p *Plane) AwaitsConfirmation(machine string) bool {
-	choice, _ := p.TeamChoice() // the answer only improves a hint
+func (s Membership) AwaitsConfirmation(machine string) bool {
+	choice, _ := s.Choice() // the answer only improves a hint
 	return slices.Contains(choice.Unconfirmed, machine)
 }
 
-// ChangeTeamChoice changes the person's decisions. The next ApplyTeam applies the team's machines again.
-func (p *Plane) ChangeTeamChoice(ctx context.Context, change func(*TeamChoice)) error {
+// ChangeChoice changes the person's decisions. The next Apply applies the team's machines again.
+func (s Membership) ChangeChoice(ctx context.Context, change func(*TeamChoice)) error {
 	var choice TeamChoice
-	return p.update(ctx, teamChoiceFile, &choice, func() error {
+	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
 		change(&choice)
 		choice.Applied = ""
 		return nil
 	})
 }
 
-// ApplyTeam makes v the plane's team, and brings the links and addresses up to date with it.
-func (p *Plane) ApplyTeam(ctx context.Context, d Dirs, v *teamdir.View) error {
-	p.team.view = v
+// Apply makes v the plane's team, and brings the links and addresses up to date with it.
+func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
+	s.plane.team.view = v
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
 		return err
 	}
-	p.team.mu.Lock()
-	p.team.state = filepath.Join(teams, v.List.Team)
-	p.team.inForce = nil
-	p.team.mu.Unlock()
-	choice, err := p.TeamChoice()
+	s.plane.team.mu.Lock()
+	s.plane.team.state = filepath.Join(teams, v.List.Team)
+	s.plane.team.inForce = nil
+	s.plane.team.mu.Unlock()
+	choice, err := s.Choice()
 	if err == nil {
-		err = p.noteForm(v)
+		err = s.noteForm(v)
 	}
 	if err != nil || choice.Applied == v.Revision {
 		return err
@@ -97,7 +101,7 @@ func (p *Plane) ApplyTeam(ctx context.Context, d Dirs, v *teamdir.View) error {
 	if err != nil {
 		return err
 	}
-	return p.update(ctx, teamChoiceFile, &choice, func() error {
+	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
 		choice.Team = v.List.Team
 		choice.Applied = v.Revision
 		choice.Unconfirmed = nil
@@ -106,13 +110,13 @@ func (p *Plane) ApplyTeam(ctx context.Context, d Dirs, v *teamdir.View) error {
 				choice.Unconfirmed = append(choice.Unconfirmed, m.ID)
 			}
 		}
-		return p.applyMachines(ctx, choice, machines)
+		return s.plane.Entries().applyMachines(ctx, choice, machines)
 	})
 }
 
 // noteForm keeps teamChainedFile true.
-func (p *Plane) noteForm(v *teamdir.View) error {
-	switch file := p.file(teamChainedFile); {
+func (s Membership) noteForm(v *teamdir.View) error {
+	switch file := s.plane.file(teamChainedFile); {
 	case v.Mode().HasChain() == Exists(file):
 		return nil
 	case v.Mode().HasChain():
@@ -122,87 +126,100 @@ func (p *Plane) noteForm(v *teamdir.View) error {
 	}
 }
 
-// ForgetTeam removes the links and addresses that came from the team, and the person's decisions.
-func (p *Plane) ForgetTeam(ctx context.Context) error {
-	if err := rmtree.Remove(p.file(teamPendingDir)); err != nil {
+// Forget removes the links and addresses that came from the team, and the person's decisions.
+func (s Membership) Forget(ctx context.Context) error {
+	if err := rmtree.Remove(s.plane.file(teamPendingDir)); err != nil {
 		return err
 	}
-	if err := p.applyMachines(ctx, TeamChoice{}, nil); err != nil {
+	if err := s.plane.Entries().applyMachines(ctx, TeamChoice{}, nil); err != nil {
 		return err
 	}
-	return p.removeTeamFiles()
+	return s.removeTeamFiles()
 }
 
-func (p *Plane) removeTeamFiles() error {
-	return errors.Join(durable.Remove(p.file(teamChainedFile)), durable.Remove(p.file(teamSharedFile)), durable.Remove(p.file(teamChoiceFile)))
+func (s Membership) removeTeamFiles() error {
+	return errors.Join(durable.Remove(s.plane.file(teamChainedFile)), durable.Remove(s.plane.file(teamSharedFile)), durable.Remove(s.plane.file(teamChoiceFile)))
 }
 
-// ForgetTeamKeepingMachines is like ForgetTeam, but makes the team's links, addresses and signing keys this computer's
+// ForgetKeepingMachines is like Forget, but makes the team's links, addresses and signing keys this computer's
 // own. Their labels stay noted, so that the next team signs them. The team's files go last, so it can be repeated.
-func (p *Plane) ForgetTeamKeepingMachines() error {
-	shared, err := p.sharedMachines()
+func (s Membership) ForgetKeepingMachines() error {
+	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return err
 	}
 	for id, m := range shared {
-		if err := p.keepMachine(id, m); err != nil {
+		if err := s.keepMachine(id, m); err != nil {
 			return err
 		}
 	}
-	return p.removeTeamFiles()
+	return s.removeTeamFiles()
 }
 
-// ReturnToMachines applies earlier entries of the team, for ForgetTeamKeepingMachines.
-func (p *Plane) ReturnToMachines(ctx context.Context, machines []teamdir.Machine) error {
+// ReturnToMachines applies earlier entries of the team, for ForgetKeepingMachines.
+func (s Membership) ReturnToMachines(ctx context.Context, machines []teamdir.Machine) error {
 	var choice TeamChoice
-	return p.update(ctx, teamChoiceFile, &choice, func() error {
+	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
 		choice.Applied = ""
-		return p.applyMachines(ctx, choice, machines)
+		return s.plane.Entries().applyMachines(ctx, choice, machines)
 	})
 }
 
 // keepMachine skips an unused admission, because the former team's members may have its file.
-func (p *Plane) keepMachine(id string, m sharedMachine) error {
-	address, err := p.Address(id)
+func (s Membership) keepMachine(id string, m sharedMachine) error {
+	address, err := s.plane.Machines().Address(id)
 	if err != nil || address.Value == "" && m.Link == nil {
 		return err
 	}
-	if err := p.writeAddress(id, address); err != nil {
+	if err := s.plane.Machines().writeAddress(id, address); err != nil {
 		return err
 	}
-	key, err := p.KeyRecord(id)
+	key, err := s.plane.Machines().KeyRecord(id)
 	if err == nil && key.Key != "" {
-		err = p.writeMachineKey(id, key)
+		err = s.plane.Machines().writeMachineKey(id, key)
 	}
 	if err != nil {
 		return err
 	}
 	var labels []TeamChange
 	for name, value := range m.Labels {
-		if change := (TeamChange{Kind: ChangeLabel, Subject: id, Name: name, Value: value, On: true}); !p.HasTeamChange(change) {
+		if change := (TeamChange{Kind: ChangeLabel, Subject: id, Name: name, Value: value, On: true}); !s.plane.Changes().Has(change) {
 			labels = append(labels, change)
 		}
 	}
-	return p.NoteForTeam(labels...)
+	return s.plane.Changes().Note(labels...)
 }
 
 // copyTeam copies the team's files from the state under another URL of the plane.
-func (p *Plane) copyTeam(from *Plane) error {
+func (s Membership) copyTeam(from *Plane) error {
 	for _, name := range []string{teamSharedFile, teamChoiceFile} {
 		b, err := durable.ReadPrivate(from.file(name), maxMoved)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		if err == nil {
-			err = durable.WriteFile(p.file(name), b, 0o600)
+			err = durable.WriteFile(s.plane.file(name), b, 0o600)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	changes, err := from.TeamChanges()
+	changes, err := from.Changes().All()
 	if err != nil {
 		return err
 	}
-	return p.NoteForTeam(changes...)
+	return s.plane.Changes().Note(changes...)
+}
+
+// OrPull puts PullStep before the hint of an error, if the plane has a team that git brings to this computer.
+func (s Membership) OrPull(f *fault.Error) *fault.Error {
+	if s.plane.Team() == nil || s.FollowsDepot() {
+		return f
+	}
+	return f.WithSteps(PullStep).AddSteps(f.Steps()...)
+}
+
+// FollowsDepot reports whether this computer gets its team's directory from the depot.
+func (s Membership) FollowsDepot() bool {
+	return s.plane.Team().Mode().InDepot() && Exists(filepath.Join(s.plane.team.state, TeamLedgerFile))
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 
@@ -23,37 +22,24 @@ const PullHint = "if your team's directory is in git, pull it first"
 // PullStep is PullHint as a step.
 var PullStep = remedy.Fix(PullHint)
 
-// OrPull puts PullStep before the hint of an error, if the plane has a team that git brings to this computer.
-func (p *Plane) OrPull(f *fault.Error) *fault.Error {
-	if p.Team() == nil || p.FollowsDepot() {
-		return f
-	}
-	return f.WithSteps(PullStep).AddSteps(f.Steps()...)
-}
-
-// FollowsDepot reports whether this computer gets its team's directory from the depot.
-func (p *Plane) FollowsDepot() bool {
-	return p.Team().Mode().InDepot() && Exists(filepath.Join(p.team.state, TeamLedgerFile))
-}
-
 // CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later
 // list than the depot has brought. The caller must then sign nothing.
-func (p *Plane) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
-	if !p.FollowsDepot() {
+func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
+	if !s.plane.Membership().FollowsDepot() {
 		return nil
 	}
-	return p.CheckLatestListOfTeam(ctx, client, nil)
+	return s.CheckLatestOfTeam(ctx, client, nil)
 }
 
-// CheckLatestList returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
+// CheckLatest returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
 // That list may have removed somebody who has the team's key, so the caller must seal nothing for the team (R46). A party
 // that does not answer shows nothing. d can be nil.
-func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
-	inForce, err := p.TeamLists()
+func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
+	inForce, err := s.InForce()
 	if inForce == nil {
 		return err
 	}
-	v := p.Team()
+	v := s.plane.Team()
 	var atDepot depot.TeamState
 	var asking sync.WaitGroup
 	if builtIn, is := d.BuiltIn(); is {
@@ -61,13 +47,13 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 	}
 	reports, _ := client.Signers(ctx, machines)
 	asking.Wait()
-	if p.lacksList(inForce, atDepot.List) {
-		return p.laterListAt("the depot")
+	if s.lacksList(inForce, atDepot.List) {
+		return s.laterListAt("the depot")
 	}
 	for _, id := range machines {
-		if p.HasUnknownList(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
-			entry, _ := p.TeamEntry(id) // HasUnknownList has read it
-			f := p.laterListAt(cmp.Or(entry.Name, id))
+		if s.HasUnknown(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
+			entry, _ := s.plane.Entries().Get(id) // HasUnknown has read it
+			f := s.laterListAt(cmp.Or(entry.Name, id))
 			return f.AddSteps(remedy.Remove("if the machine has invented the list, run", "delete", id).
 				Destroying("the machine's labels, its waiting orders and its access"))
 		}
@@ -75,46 +61,46 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 	return ctx.Err()
 }
 
-// HasUnknownList reports whether a machine of the team has confirmed a list that this computer lacks, whatever its number.
-func (p *Plane) HasUnknownList(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
-	v := p.Team()
+// HasUnknown reports whether a machine of the team has confirmed a list that this computer lacks, whatever its number.
+func (s Lists) HasUnknown(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
+	v := s.plane.Team()
 	held := report.Team
-	if held == nil || held.Identity != string(v.Chain.Identity) || !p.lacksList(inForce, held.List) {
+	if held == nil || held.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, held.List) {
 		return false
 	}
-	entry, _ := p.TeamEntry(machine)
-	return entry.ID != "" && p.hasSignedList(machine, report) && !p.HasTeamChange(TeamChange{Kind: ChangeDeleted, Subject: machine})
+	entry, _ := s.plane.Entries().Get(machine)
+	return entry.ID != "" && s.hasSignedList(machine, report) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
 }
 
-func (p *Plane) lacksList(inForce *teamlist.InForce, digest string) bool {
-	chain := p.Team().Chain
+func (s Lists) lacksList(inForce *teamlist.InForce, digest string) bool {
+	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
 	return list.Valid() && list != chain.Pin && !inForce.Has(list) && !isSide
 }
 
-// CheckLatestListOfTeam is CheckLatestList for all machines of the team.
-func (p *Plane) CheckLatestListOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
-	shared, err := p.sharedMachines()
+// CheckLatestOfTeam is CheckLatest for all machines of the team.
+func (s Lists) CheckLatestOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
+	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return err
 	}
-	return p.CheckLatestList(ctx, client, d, slices.Sorted(maps.Keys(shared)))
+	return s.CheckLatest(ctx, client, d, slices.Sorted(maps.Keys(shared)))
 }
 
 // hasSignedList reports whether a report is proven to be the machine's. Without a known key, the plane could have made it.
-func (p *Plane) hasSignedList(machine string, report wire.MachineSigners) bool {
-	key, err := p.MachineKey(machine)
-	return err == nil && key != "" && p.ConfirmedList(machine, report) != nil
+func (s Lists) hasSignedList(machine string, report wire.MachineSigners) bool {
+	key, err := s.plane.Machines().Key(machine)
+	return err == nil && key != "" && s.Confirmed(machine, report) != nil
 }
 
-func (p *Plane) laterListAt(party string) *fault.Error {
+func (s Lists) laterListAt(party string) *fault.Error {
 	ifLost := []remedy.Step{
 		remedy.Fix("if a restore has lost that list, an administrator runs", "login", "--invite-file", "fleet.invite"),
 		remedy.Fix("otherwise, to fetch it without the new team key of a removal", "team", "merge"),
 		remedy.Look("fleet team sync --take-over replaces only another side of a fork, never a successor of your list"),
 	}
-	if p.FollowsDepot() {
+	if s.plane.Membership().FollowsDepot() {
 		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
 			WithSteps(remedy.Fix("to store it", "team", "status").By("the administrator who has changed the list")).AddSteps(ifLost...)
 	}

@@ -23,12 +23,6 @@ const (
 	teamCopyDir        = "directory" // on a computer that has joined without a checkout
 )
 
-// HasLink reports whether exactly one link has this name or ID.
-func (p *Plane) HasLink(machine string) bool {
-	_, found, _ := p.FindLink(machine, true) // the caller that needs the link reports the error
-	return found
-}
-
 // TeamCopy returns the directory in which this computer has a team's files, or else a new one in its state.
 func (d Dirs) TeamCopy(team string) (string, error) {
 	state, err := d.TeamState(team)

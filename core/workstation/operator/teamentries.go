@@ -8,15 +8,21 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
+// Entries has the team's signed entries about machines.
+type Entries struct{ plane *Plane }
+
+// Entries returns that part of the plane's state.
+func (p *Plane) Entries() Entries { return Entries{p} }
+
 // TeamEntry is what the team's members have signed about a machine's name and labels. Nobody may change the labels.
 type TeamEntry struct {
 	ID, Name string
 	Labels   map[string]string
 }
 
-// TeamEntries returns the machines of the team, in no sequence.
-func (p *Plane) TeamEntries() ([]TeamEntry, error) {
-	shared, err := p.sharedMachines()
+// All returns the machines of the team, in no sequence.
+func (s Entries) All() ([]TeamEntry, error) {
+	shared, err := s.sharedMachines()
 	entries := make([]TeamEntry, 0, len(shared))
 	for id, m := range shared {
 		entries = append(entries, TeamEntry{id, m.Name, m.Labels})
@@ -24,9 +30,9 @@ func (p *Plane) TeamEntries() ([]TeamEntry, error) {
 	return entries, err
 }
 
-// TeamEntry returns one machine of the team. It is empty if the team does not have the machine.
-func (p *Plane) TeamEntry(machine string) (TeamEntry, error) {
-	shared, err := p.sharedMachines()
+// Get returns one machine of the team. It is empty if the team does not have the machine.
+func (s Entries) Get(machine string) (TeamEntry, error) {
+	shared, err := s.sharedMachines()
 	m, has := shared[machine]
 	if !has {
 		return TeamEntry{}, err
@@ -47,35 +53,43 @@ func (e TeamEntry) GivenLabels() map[string]string {
 	return labels
 }
 
-// NoteName notes for the team that a person has given a machine this name, or has confirmed it.
-func (p *Plane) NoteName(machine, name string) error {
-	return p.NoteForTeam(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
-}
-
 // CodeNameTaken means that another machine has the name.
 const CodeNameTaken = "name_taken"
 
 // CheckNameIsFree returns an error if the team has another machine with this name. It skips a machine that this computer
 // is renaming or deleting.
-func (p *Plane) CheckNameIsFree(machine, name string) error {
-	shared, err := p.sharedMachines()
+func (s Entries) CheckNameIsFree(machine, name string) error {
+	shared, err := s.sharedMachines()
 	if err != nil {
 		return err
 	}
-	p.team.mu.Lock()
-	defer p.team.mu.Unlock()
-	if p.team.byName == nil {
-		p.team.byName = map[string][]string{}
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	if s.plane.team.byName == nil {
+		s.plane.team.byName = map[string][]string{}
 		for id, m := range shared {
-			p.team.byName[m.Name] = append(p.team.byName[m.Name], id)
+			s.plane.team.byName[m.Name] = append(s.plane.team.byName[m.Name], id)
 		}
 	}
-	for _, id := range p.team.byName[name] {
-		if id != machine && !p.HasTeamChange(TeamChange{Kind: ChangeName, Subject: id}) && !p.HasTeamChange(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+	for _, id := range s.plane.team.byName[name] {
+		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
 			return fault.New(fault.Refused, CodeNameTaken, "the team's machine %s has the name %s", id, name).
 				WithSteps(remedy.Remove("names in a team are unique, so choose another one; if that machine no longer exists, run", "delete", id).
 					Destroying("the machine's labels, its waiting orders and its access"))
 		}
 	}
 	return nil
+}
+
+// SignedLabels returns the labels in the team's entries, by machine ID. It omits the machines that have none. The caller
+// must not change the labels.
+func (s Entries) SignedLabels() (map[string]map[string]string, error) {
+	shared, err := s.sharedMachines()
+	labels := map[string]map[string]string{}
+	for id, m := range shared {
+		if given := (TeamEntry{Labels: m.Labels}).GivenLabels(); len(given) > 0 {
+			labels[id] = given
+		}
+	}
+	return labels, err
 }

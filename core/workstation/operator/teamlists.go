@@ -12,6 +12,12 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
+// Lists has the team's lists of members, and compares them with those of machines and the depot.
+type Lists struct{ plane *Plane }
+
+// Lists returns that part of the plane's state.
+func (p *Plane) Lists() Lists { return Lists{p} }
+
 // Files in the state of a team with a chain.
 const (
 	TeamGivenFile = "chain-given" // the teamlist.Update that this computer gives to machines and to the depot
@@ -21,42 +27,42 @@ const (
 // maxGiven leaves a team at teamlist.MaxTeamBytes room for the removal of all its keys.
 const maxGiven = 256 << 20 // bytes
 
-// TeamLists returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
+// InForce returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
 // have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
-func (p *Plane) TeamLists() (*teamlist.InForce, error) {
-	v := p.Team()
+func (s Lists) InForce() (*teamlist.InForce, error) {
+	v := s.plane.Team()
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
 	if v.Chain.Withheld {
 		return nil, TeamUndecided(v)
 	}
-	p.team.mu.Lock()
-	defer p.team.mu.Unlock()
-	if p.team.inForce != nil {
-		return p.team.inForce, nil
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	if s.plane.team.inForce != nil {
+		return s.plane.team.inForce, nil
 	}
-	file := filepath.Join(p.team.state, TeamGivenFile)
+	file := filepath.Join(s.plane.team.state, TeamGivenFile)
 	text, err := durable.ReadPrivate(file, maxGiven)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
-	if p.team.inForce, err = teamlist.Load(text); err != nil {
+	if s.plane.team.inForce, err = teamlist.Load(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
-	return p.team.inForce, nil
+	return s.plane.team.inForce, nil
 }
 
-// TeamForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
-func (p *Plane) TeamForMachines() (*signerfile.TeamList, error) {
-	v := p.Team()
+// ForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
+func (s Lists) ForMachines() (*signerfile.TeamList, error) {
+	v := s.plane.Team()
 	if v == nil {
 		return nil, nil
 	}
 	if !v.Mode().HasChain() {
 		return new(teamdir.ForMachines(v)), nil
 	}
-	inForce, err := p.TeamLists()
+	inForce, err := s.InForce()
 	if err != nil {
 		return nil, err
 	}

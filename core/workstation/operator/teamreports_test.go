@@ -13,7 +13,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	machine := wire.NewMachineID()
 	own, _ := machinekey.Derive(secret.Of("seed"), "one")
 	other, _ := machinekey.Derive(secret.Of("seed"), "two")
-	if err := p.KeepMachineKey(machine, own.Public()); err != nil {
+	if err := p.Machines().KeepKey(machine, own.Public()); err != nil {
 		t.Fatal(err)
 	}
 	report := func(key *machinekey.Key) wire.MachineSigners {
@@ -26,10 +26,10 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		s.Team.Signature = signature
 		return s
 	}
-	if p.ConfirmedList(machine, report(own)) == nil {
+	if p.Lists().Confirmed(machine, report(own)) == nil {
 		t.Fatal("the machine's own report confirms nothing")
 	}
-	if !p.hasSignedList(machine, report(own)) || p.hasSignedList(wire.NewMachineID(), report(own)) {
+	if !p.Lists().hasSignedList(machine, report(own)) || p.Lists().hasSignedList(wire.NewMachineID(), report(own)) {
 		t.Error("a report must count as signed exactly if the machine's key is known")
 	}
 	for name, alter := range map[string]func(*wire.MachineSigners){
@@ -42,7 +42,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
 	} {
 		s := report(own)
-		if alter(&s); p.ConfirmedList(machine, s) != nil {
+		if alter(&s); p.Lists().Confirmed(machine, s) != nil {
 			t.Errorf("a report with %s counts", name)
 		}
 	}

@@ -54,7 +54,7 @@ func StoredLinks(c *command.Call) []operator.Link {
 	if err != nil {
 		return nil
 	}
-	links, _ := p.Links()
+	links, _ := p.Links().All()
 	return links
 }
 

@@ -130,9 +130,9 @@ func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []machine
 func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []machineState) error {
 	p := s.shelf.client.Plane
 	for _, m := range machines {
-		known, err := p.Address(m.ID)
+		known, err := p.Machines().Address(m.ID)
 		if err == nil && known.Value == "" && m.report.Admission == nil && s.shelf.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
-			known, err = p.Address(m.ID)
+			known, err = p.Machines().Address(m.ID)
 		}
 		if err != nil {
 			return err

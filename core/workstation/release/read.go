@@ -19,7 +19,7 @@ import (
 
 // readReleases reads the plane first and the depot second (invariant 4). Without names, it reads all releases.
 func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []string) ([]*Release, error) {
-	accepted, err := client.Plane.TeamLists()
+	accepted, err := client.Plane.Lists().InForce()
 	if err != nil {
 		return nil, err
 	}
@@ -87,14 +87,14 @@ func namesIn(objects []object, seen []sighting) []string {
 // readMachines returns the machines of the report that the team has signed.
 func readMachines(p *operator.Plane, report wire.ReleaseReport) (machines []*machine, _ error) {
 	for _, row := range report.Machines {
-		entry, err := p.TeamEntry(row.ID)
+		entry, err := p.Entries().Get(row.ID)
 		if err != nil {
 			return nil, err
 		}
 		if entry.ID == "" {
 			continue
 		}
-		address, err := p.Address(row.ID)
+		address, err := p.Machines().Address(row.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -228,12 +228,12 @@ func isSignedByTeam(ctx context.Context, client *batch.Client, result signedResu
 	if !wire.IsMachineID(result.Machine) {
 		return false
 	}
-	if entry, _ := p.TeamEntry(result.Machine); entry.ID == "" {
+	if entry, _ := p.Entries().Get(result.Machine); entry.ID == "" {
 		return false
 	}
-	key, err := p.MachineKey(result.Machine)
+	key, err := p.Machines().Key(result.Machine)
 	if err == nil && key == "" && client.OpenAdmitted(ctx, result.Machine) == nil { // it has joined after it got the order
-		key, err = p.MachineKey(result.Machine)
+		key, err = p.Machines().Key(result.Machine)
 	}
 	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)
 }

@@ -171,7 +171,7 @@ func (s *shelf) requireFull(r *Release, what string) error {
 
 // checkMaySeal returns an error if somebody who has left could open what seal returns.
 func (s *shelf) checkMaySeal(ctx context.Context) error {
-	return s.client.Plane.CheckLatestListOfTeam(ctx, s.client.Client, s.client.Depot)
+	return s.client.Plane.Lists().CheckLatestOfTeam(ctx, s.client.Client, s.client.Depot)
 }
 
 // seal encrypts a value for the team's key, and for the members' computers that lack that key.

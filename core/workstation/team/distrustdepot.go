@@ -107,5 +107,5 @@ func (c depotChoice) apply(s Session) error {
 			return err
 		}
 	}
-	return s.Plane.NoteForTeam(operator.DepotChange)
+	return s.Plane.Changes().Note(operator.DepotChange)
 }

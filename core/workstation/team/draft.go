@@ -77,7 +77,7 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		*m = teamdir.Machine{Header: m.Header, ID: id, Name: m.Name, Deleted: true}
 		return nil
 	}
-	address, err := d.plane.Address(id)
+	address, err := d.plane.Machines().Address(id)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		m.Address = cmp.Or(address.Value, m.Address)
 		d.offerName(m, link, address)
 	case operator.ChangeKey:
-		m.Key, err = d.plane.MachineKey(id)
+		m.Key, err = d.plane.Machines().Key(id)
 	case operator.ChangeJoin:
 		m.JoinAddress = change.Value
 		m.JoinKey = change.Key

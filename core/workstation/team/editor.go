@@ -191,7 +191,7 @@ func listFault(err error) error {
 // finishList accepts the list that the editor has written, and says what else it has changed.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
 	if replaced.Settings && !trust { // the plane of this computer's login replaces the distrusted choice
-		if err := t.session.Plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}); err != nil {
+		if err := t.session.Plane.Changes().Note(operator.TeamChange{Kind: operator.ChangePlane}); err != nil {
 			return err
 		}
 	}

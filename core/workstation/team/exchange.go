@@ -91,7 +91,7 @@ func Exchange(ctx context.Context, s Session) error {
 	}
 	at := v.Settings.Depot.Place()
 	// A pending fleet depot use comes first, because the team's former depot may be gone.
-	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.HasTeamChange(operator.DepotChange) {
+	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(operator.DepotChange) {
 		at = *chosen
 	}
 	err := ExchangeAt(ctx, s, at)
@@ -103,7 +103,7 @@ func Exchange(ctx context.Context, s Session) error {
 
 // ExchangeAll is like Exchange, but compares every file.
 func ExchangeAll(ctx context.Context, s Session) error {
-	if !s.Plane.FollowsDepot() {
+	if !s.Plane.Membership().FollowsDepot() {
 		return nil
 	}
 	v := s.Plane.Team()
@@ -170,7 +170,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	}
 	cannotStore := !m.MayStore() && m.Outbox.Len() > 0
 	usesStoredPass := m.Pass.Token.Digest() == earlierPass
-	if cannotStore && usesStoredPass && !s.Plane.HasLimitedKey() {
+	if cannotStore && usesStoredPass && !s.Plane.Login().HasLimitedKey() {
 		return true, m.Pass.Keep(secret.Text{}) // a limited key has left its pass on this computer
 	}
 	again, storeErr := m.store(ctx, editor)

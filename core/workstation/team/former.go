@@ -80,13 +80,13 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	}
 	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
 	if v.Mode().HasChain() {
-		inForce, _ := s.Plane.TeamLists() // without lists, nothing is confirmed
+		inForce, _ := s.Plane.Lists().InForce() // without lists, nothing is confirmed
 		confirmed := confirmations{inForce: inForce, names: names, addresses: map[string]string{}, reports: reports}
 		for id, report := range reports {
-			report.Team = s.Plane.ConfirmedList(id, report)
+			report.Team = s.Plane.Lists().Confirmed(id, report)
 			reports[id] = report
 			if inForce != nil && report.Team != nil && report.Team.List != string(inForce.Head.Digest) {
-				address, _ := s.Plane.Address(id) // without it, every key may count there
+				address, _ := s.Plane.Machines().Address(id) // without it, every key may count there
 				confirmed.addresses[id] = address.Value
 			}
 		}
@@ -144,7 +144,7 @@ func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, wire.FeatureTeamChain) {
 			found.older = append(found.older, name)
 		}
-		entry, err := p.TeamEntry(strings.Clone(m.ID))
+		entry, err := p.Entries().Get(strings.Clone(m.ID))
 		if entry.ID == "" && p.Team().List.Member(m.Owner) != nil {
 			found.unshared = append(found.unshared, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)})
 		}
@@ -159,7 +159,7 @@ func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 	if err != nil {
 		return census{}, err
 	}
-	entries, err := p.TeamEntries()
+	entries, err := p.Entries().All()
 	for _, m := range entries {
 		if _, known := found.names[m.ID]; !known {
 			found.names[m.ID] = cmp.Or(m.Name, m.ID)
@@ -184,7 +184,7 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 	if v.Mode().HasChain() {
 		state, _ = client.TeamState(ctx, v.List.Team)
 	}
-	inForce, _ := s.Plane.TeamLists()
+	inForce, _ := s.Plane.Lists().InForce()
 	for _, former := range v.List.Former {
 		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Mode().HasChain() || listRemoves(inForce, state.List, former))
 		inSigners := slices.Contains(state.InSigners, former.Fingerprint) && !slices.Contains(v.List.Kept, former.Fingerprint)

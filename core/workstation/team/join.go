@@ -15,7 +15,7 @@ import (
 func CheckOneTeam(computer operator.Dirs, p *operator.Plane, dir, id string) error {
 	dirs := []string{dir}
 	if p != nil {
-		choice, err := p.TeamChoice()
+		choice, err := p.Membership().Choice()
 		if err != nil {
 			return err
 		}
@@ -39,7 +39,7 @@ func CheckOneTeam(computer operator.Dirs, p *operator.Plane, dir, id string) err
 func EarlierChoice(dirs operator.Dirs, v *teamdir.View) (choice operator.TeamChoice) {
 	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // the person can decide again
 	for _, p := range planes {
-		if other, err := p.TeamChoice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
+		if other, err := p.Membership().Choice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
 			choice = other
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // UnconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed
 // their ProxyCommand or transport.
 func UnconfirmedLinks(dirs operator.Dirs, p *operator.Plane) ([]teamdir.Machine, error) {
-	choice, err := p.TeamChoice()
+	choice, err := p.Membership().Choice()
 	if err != nil {
 		return nil, err
 	}
@@ -26,7 +26,7 @@ func UnconfirmedLinks(dirs operator.Dirs, p *operator.Plane) ([]teamdir.Machine,
 }
 
 func linksByID(p *operator.Plane) (map[string]operator.Link, error) {
-	links, err := p.Links()
+	links, err := p.Links().All()
 	byID := make(map[string]operator.Link, len(links))
 	for _, l := range links {
 		byID[l.Machine] = l

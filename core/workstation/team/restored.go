@@ -120,7 +120,7 @@ func (u *catchUp) end(ctx context.Context, person string, e ending) error {
 }
 
 func (u *catchUp) members(ctx context.Context) error {
-	inForce, err := u.Plane.TeamLists()
+	inForce, err := u.Plane.Lists().InForce()
 	if inForce == nil {
 		return err
 	}

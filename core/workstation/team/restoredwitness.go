@@ -38,11 +38,11 @@ type witness struct {
 
 // AskWitnesses compares this computer's list with the machines' signed reports. It fails if the plane does not answer.
 func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, state wire.RestoreState) (w Witnesses, err error) {
-	inForce, err := s.Plane.TeamLists()
+	inForce, err := s.Plane.Lists().InForce()
 	if err != nil {
 		return w, err
 	}
-	entries, err := s.Plane.TeamEntries()
+	entries, err := s.Plane.Entries().All()
 	if err != nil {
 		return w, err
 	}
@@ -63,10 +63,10 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 		if report.AgeS != nil {
 			silent[name] = *report.AgeS
 		}
-		if inForce == nil || !s.Plane.HasUnknownList(inForce, entry.ID, report) {
+		if inForce == nil || !s.Plane.Lists().HasUnknown(inForce, entry.ID, report) {
 			continue
 		}
-		address, err := s.Plane.Address(entry.ID)
+		address, err := s.Plane.Machines().Address(entry.ID)
 		if err != nil {
 			return w, err
 		}

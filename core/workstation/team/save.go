@@ -57,16 +57,16 @@ func NoteEverything(p *operator.Plane) error {
 	if p.Team().Settings == nil {
 		changes = append(changes, operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange)
 	}
-	unshared, err := p.Unshared()
+	unshared, err := p.Changes().Unshared()
 	if err != nil {
 		return err
 	}
-	return p.NoteForTeam(append(changes, unshared...)...)
+	return p.Changes().Note(append(changes, unshared...)...)
 }
 
 // Save writes the noted changes into the team's directory.
 func Save(ctx context.Context, s Session) error {
-	changes, err := s.Plane.TeamChanges()
+	changes, err := s.Plane.Changes().All()
 	if err != nil || len(changes) == 0 {
 		return err
 	}
@@ -93,7 +93,7 @@ func Save(ctx context.Context, s Session) error {
 		s.noteToCommit("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), s.Plane.Team().Dir)
 	}
 	editor.Close()
-	if err := s.Plane.DropTeamChanges(changes...); err != nil {
+	if err := s.Plane.Changes().Drop(changes...); err != nil {
 		return err
 	}
 	return ShareKey(ctx, s, false)

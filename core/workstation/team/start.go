@@ -29,17 +29,17 @@ func Start(ctx context.Context, s Session, dir string) error {
 // StartOrResume is like Start, but also finishes a start that was interrupted, and changes nothing after
 // one that is complete.
 func StartOrResume(ctx context.Context, s Session, dir string) error {
-	choice, err := s.Plane.TeamChoice()
+	choice, err := s.Plane.Membership().Choice()
 	if err != nil {
 		return err
 	}
-	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: s.Plane.Key()}})
+	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: s.Plane.Login().Key()}})
 	isOwnAndEmpty := err == nil && begun.View.List.Number == 1 && begun.View.Settings == nil
 	wasInterrupted := choice.Dir == "" && isOwnAndEmpty
 	if choice.Dir != dir && !wasInterrupted {
 		return Start(ctx, s, dir)
 	}
-	return finishStart(ctx, s, dir, s.Plane.Key())
+	return finishStart(ctx, s, dir, s.Plane.Login().Key())
 }
 
 // finishStart chooses the team in a directory, and writes what this computer knows into it. "pin" is as for Read.
@@ -79,7 +79,7 @@ func queueFirstFiles(ctx context.Context, s Session) error {
 }
 
 func checkNewTeam(s Session, dir string) error {
-	if wire.CheckName(s.Plane.Person()) != nil {
+	if wire.CheckName(s.Plane.Login().Person()) != nil {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithSteps(remedy.Fix("", "login", s.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
@@ -97,7 +97,7 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 		return "", err
 	}
 	signer := signerfile.Of(public)
-	admin := teamlist.Member{Name: s.Plane.Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, s.Plane.Person())}}
+	admin := teamlist.Member{Name: s.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, s.Plane.Login().Person())}}
 	computer, err := s.Dirs.DepotKey()
 	if err != nil {
 		return "", err

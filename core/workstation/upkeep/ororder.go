@@ -234,7 +234,7 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unre
 			err = order.Complete(&order)
 		}
 		if err == nil && order.RollsBack {
-			err = r.client.Plane.ForgetMachineKey(m.ID)
+			err = r.client.Plane.Machines().ForgetKey(m.ID)
 		}
 		if err != nil || order.Needless != "" {
 			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})

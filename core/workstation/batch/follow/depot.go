@@ -51,8 +51,8 @@ func NewDepot(d *operator.Depot, f *batch.Finder) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, Address: f.Plane.Address, Signer: f.Store.OrderSigner,
-		OneTime: f.Plane.OneTimeKeys, Skip: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, Address: f.Plane.Machines().Address, Signer: f.Store.OrderSigner,
+		OneTime: f.Plane.Admissions().OneTimeKeys, Skip: map[string]bool{}}
 }
 
 const (

@@ -48,7 +48,7 @@ func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client,
 	}
 	key := &keyring.Key{Call: c, Plane: finder.Plane, File: signKey}
 	batches := &batch.Client{Finder: finder, Key: key, Dirs: factory.Of(c).Dirs, DepotClient: factory.Of(c).DepotClient, Agents: linkedAgents{c, via}}
-	batches.WarnsOfKey = factory.Of(c).Identity.HasToken() || finder.Plane.HasLimitedKey()
+	batches.WarnsOfKey = factory.Of(c).Identity.HasToken() || finder.Plane.Login().HasLimitedKey()
 	return &Client{Batches: batches, Call: c, via: via, key: key}, nil
 }
 
@@ -60,7 +60,7 @@ func OpenFinder(c *command.Call) (*batch.Finder, error) {
 	}
 	finder := batch.NewFinder(p, client, Printer(c))
 	if !factory.Of(c).Identity.HasToken() {
-		finder.KnownPerson = p.Person()
+		finder.KnownPerson = p.Login().Person()
 	}
 	return finder, nil
 }

@@ -56,7 +56,7 @@ func Around(ctx context.Context, c *command.Call, run func(context.Context) erro
 
 // saveAfterCommand opens the plane again, because the command may have moved it to another URL or given it a new login.
 func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Plane) error {
-	if changes, err := changed.TeamChanges(); err == nil && len(changes) == 0 {
+	if changes, err := changed.Changes().All(); err == nil && len(changes) == 0 {
 		return nil
 	}
 	text := *c // the notes of Save are for a person, also if the command has printed JSON
@@ -86,13 +86,13 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 // isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
 // cannot sign entries, and the first member who sees these keys records them.
 func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
-	isJob := factory.Of(c).Identity.HasToken() || p.HasLimitedKey()
+	isJob := factory.Of(c).Identity.HasToken() || p.Login().HasLimitedKey()
 	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
 }
 
 // isOnlyLearned reports whether the noted changes are only keys and addresses of machines.
 func isOnlyLearned(p *operator.Plane) bool {
-	changes, err := p.TeamChanges()
+	changes, err := p.Changes().All()
 	isChosen := func(change operator.TeamChange) bool {
 		return change.Kind != operator.ChangeKey && change.Kind != operator.ChangeAddress
 	}

@@ -32,12 +32,12 @@ func errNoTeam(p *operator.Plane) error {
 func CheckMaySeal(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) error {
 	settings := p.Team().Settings
 	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
-		return p.CheckLatestListOfTeam(ctx, client, nil)
+		return p.Lists().CheckLatestOfTeam(ctx, client, nil)
 	}
 	d, err := factory.Of(c).DepotAt(settings.Depot.Place())
 	if err != nil {
 		return err
 	}
 	defer d.Close()
-	return p.CheckLatestListOfTeam(ctx, client, d)
+	return p.Lists().CheckLatestOfTeam(ctx, client, d)
 }

@@ -36,7 +36,7 @@ func OfferLabels(ctx context.Context, c *command.Call, p *operator.Plane, disput
 		return err
 	}
 	for _, d := range disputes {
-		if err := p.NoteLabels(d.Machine, wire.LabelRequest{Set: d.Unsigned()}); err != nil {
+		if err := p.Changes().NoteLabels(d.Machine, wire.LabelRequest{Set: d.Unsigned()}); err != nil {
 			return err
 		}
 	}
@@ -46,7 +46,7 @@ func OfferLabels(ctx context.Context, c *command.Call, p *operator.Plane, disput
 // OfferAllLabels is OfferLabels for all machines of a new or upgraded team, and saves the result. The team works without
 // the labels, so a plane that does not answer causes only a warning.
 func OfferAllLabels(ctx context.Context, c *command.Call, s team.Session, mayAsk bool) error {
-	if entries, err := s.Plane.TeamEntries(); len(entries) == 0 {
+	if entries, err := s.Plane.Entries().All(); len(entries) == 0 {
 		return err
 	}
 	var disputes []team.LabelDispute
