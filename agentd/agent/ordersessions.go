@@ -92,11 +92,11 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		}
 	}
 	// Ask only here and not before each claim, because the question starts programs.
-	held := shutdown.Pending
+	isShuttingDown := shutdown.Pending
 	if o.Repair { // it may be the order that calls a scheduled shutdown off
-		held = shutdown.Underway
+		isShuttingDown = shutdown.Underway
 	}
-	if held(time.Now()) {
+	if isShuttingDown(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
 	signer := order.SignerOf(ctx)
@@ -192,4 +192,4 @@ func (s *orderSessions) Stop(ctx context.Context, id string, signedAt time.Time)
 }
 
 // Idle implements order.Sessions.
-func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.Held() == 0 }
+func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.InUse() == 0 }

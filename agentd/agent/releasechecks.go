@@ -133,11 +133,11 @@ func (a releaseChecks) runUnlessDeploying(ctx context.Context, v release.Version
 
 func (a releaseChecks) run(ctx context.Context, v release.Version) health.Outcome {
 	c, err := a.load(ctx, v)
-	if held, ok := errors.AsType[*order.NotStarted](err); ok {
-		if held.Code == wire.OrderAuthorEnded {
+	if notStarted, ok := errors.AsType[*order.NotStarted](err); ok {
+		if notStarted.Code == wire.OrderAuthorEnded {
 			return health.Outcome{State: wire.HealthStopped, Reason: "if you trust the version, run: fleet release keep " + v.Name}
 		}
-		err = errors.New(held.Code)
+		err = errors.New(notStarted.Code)
 	}
 	if err != nil {
 		return health.CannotStart(err)

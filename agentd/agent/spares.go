@@ -42,7 +42,7 @@ var spared = []spare.File{
 	{Name: place.ReleasesFile, Valid: json.Valid},
 	{Name: place.HostFile, Valid: isHostLine},
 	{Name: place.ListenFile, Valid: isNotEmpty, Optional: true},
-	{Name: place.HeldFile, Valid: isNotEmpty, Optional: true},
+	{Name: place.SkippedVersionFile, Valid: isNotEmpty, Optional: true},
 	{Name: enroll.SignersFile, Valid: isSignerList, ReportOnly: true},
 	{Name: place.SignersFile, Valid: isSignerList, ReportOnly: true},
 	{Name: place.OrderSignersFile, Valid: isSignerList, ReportOnly: true},

@@ -20,7 +20,7 @@ func (s *Server) identity(w http.ResponseWriter, _ *http.Request) error {
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) error {
 	st := s.Agent.Status()
-	st.Forwards, st.Copies, st.Workspaces = len(s.forwards), s.copies.count()+s.fileCalls.count(), s.Workspaces.Held()
+	st.Forwards, st.Copies, st.Workspaces = len(s.forwards), s.copies.count()+s.fileCalls.count(), s.Workspaces.InUse()
 	return answer(w, st)
 }
 
@@ -105,7 +105,7 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	if !(req.WithinS >= 0 && req.WithinS <= maxTrial.Seconds()) {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("the time limit for the new version's first check must be between 0 and %v", maxTrial))
 	}
-	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.Held() > 0 {
+	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.InUse() > 0 {
 		return refuse(http.StatusConflict, wire.CodeDeferred, "the update is deferred, because sessions are running or workspaces are being prepared")
 	}
 	err := s.Agent.Update(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))

@@ -60,7 +60,7 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	}
 	name := r.PathValue("name")
 	done, err := s.Workspaces.Remove(r.Context(), name, req.Env,
-		func() (int, error) { return s.Sessions.HeldIn(name) },
+		func() (int, error) { return s.Sessions.CountUsing(name) },
 		func() error { return s.Sessions.Forget(name) })
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	name := r.PathValue("name")
-	kept, err := s.Workspaces.Clean(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.HeldIn(name) })
+	kept, err := s.Workspaces.Clean(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.CountUsing(name) })
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ const windowGrace = 5 * time.Minute
 func (h *host) zone() *time.Location { return clock.Zone() }
 
 // awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
-// order has started. Giving up would lose the download, so a slow link would never get the files.
+// order has started. Giving up would lose the download, so a slow connection would never get the files.
 func (c *conductor) awaitWindow(ctx context.Context) {
 	open := func() bool {
 		now := time.Now().In(c.machine.zone())

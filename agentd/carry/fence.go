@@ -18,7 +18,7 @@ import (
 
 // Fence says from where a limited key may fetch files (R37).
 //
-// A path is resolved first, and then opened one name at a time without following a link. A link that appears in between
+// A path is resolved first, and then opened one name at a time without following a symlink. A symlink that appears in between
 // therefore leads nowhere. The agent's directories are recognized by their inodes, so a bind mount does not hide them.
 type Fence struct {
 	Below  []string `json:"below"`
@@ -40,7 +40,7 @@ type fencedFetch struct {
 }
 
 var (
-	// errOutside does not tell what exists behind a link.
+	// errOutside does not tell what exists behind a symlink.
 	errOutside    = errors.New("there is no such file below the directories of --allow-fetch")
 	errAgentFiles = errors.New("a limited key may not fetch from the agent's directory")
 	errSpecial    = errors.New("it is neither a regular file nor a directory")
@@ -62,23 +62,23 @@ func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
 	}
 	for _, dir := range f.Below {
 		isAbove := func(other string) bool { return other != dir && signerfile.IsBelow(dir, other) }
-		if slices.ContainsFunc(f.Below, isAbove) { // it could be a link out of the other directory
+		if slices.ContainsFunc(f.Below, isAbove) { // it could be a symlink out of the other directory
 			continue
 		}
-		if top, err := resolveOwnLinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
+		if top, err := resolveOwnSymlinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
 			return f.openResolved(resolved)
 		}
 	}
 	return nil, errOutside
 }
 
-// maxLinks is how many links Linux follows in one path.
-const maxLinks = 40
+// maxSymlinks is how many symlinks Linux follows in one path.
+const maxSymlinks = 40
 
-// resolveOwnLinks resolves an absolute path, but follows only the links of root and of the agent's account. Another account
-// could otherwise replace an allowed directory with a link to any place.
-func resolveOwnLinks(path string) (string, error) {
-	resolved, links := "/", 0
+// resolveOwnSymlinks resolves an absolute path, but follows only the symlinks of root and of the agent's account. Another account
+// could otherwise replace an allowed directory with a symlink to any place.
+func resolveOwnSymlinks(path string) (string, error) {
+	resolved, symlinks := "/", 0
 	for path != "" {
 		name, rest, _ := strings.Cut(path, "/")
 		path = rest
@@ -91,9 +91,9 @@ func resolveOwnLinks(path string) (string, error) {
 			resolved = next
 			continue
 		}
-		links++
-		target, err := readOwnLink(next, info)
-		if err != nil || links > maxLinks {
+		symlinks++
+		target, err := readOwnSymlink(next, info)
+		if err != nil || symlinks > maxSymlinks {
 			return "", errOutside
 		}
 		if filepath.IsAbs(target) {
@@ -104,19 +104,19 @@ func resolveOwnLinks(path string) (string, error) {
 	return resolved, nil
 }
 
-// readOwnLink also asks who owns the link's directory, because that account can exchange the link at any time.
-func readOwnLink(path string, link fs.FileInfo) (string, error) {
+// readOwnSymlink also asks who owns the symlink's directory, because that account can exchange the symlink at any time.
+func readOwnSymlink(path string, symlink fs.FileInfo) (string, error) {
 	isOwn := func(info fs.FileInfo) bool {
 		owner := int(info.Sys().(*syscall.Stat_t).Uid)
 		return owner == 0 || owner == os.Geteuid()
 	}
-	if dir, err := os.Lstat(filepath.Dir(path)); err != nil || !isOwn(dir) || !isOwn(link) {
+	if dir, err := os.Lstat(filepath.Dir(path)); err != nil || !isOwn(dir) || !isOwn(symlink) {
 		return "", errOutside
 	}
 	return os.Readlink(path)
 }
 
-// openResolved opens an absolute path that has no link.
+// openResolved opens an absolute path that has no symlink.
 func (f *Fence) openResolved(path string) (*os.File, error) {
 	if err := f.check(os.Lstat(path)); err != nil { // opening a device can have an effect
 		return nil, err

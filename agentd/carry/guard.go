@@ -54,13 +54,13 @@ func inspect(dir string) error {
 	})
 }
 
-// leadsOutside reports whether a link leaves the root, or can do so once a script has created what it lacks.
-func leadsOutside(root *os.Root, link string) bool {
-	_, err := root.Stat(link)
+// leadsOutside reports whether a symlink leaves the root, or can do so once a script has created what it lacks.
+func leadsOutside(root *os.Root, symlink string) bool {
+	_, err := root.Stat(symlink)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err != nil
 	}
-	target, err := root.Readlink(link)
+	target, err := root.Readlink(symlink)
 	return err != nil || slices.Contains(strings.Split(target, "/"), "..")
 }
 

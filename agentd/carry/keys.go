@@ -36,7 +36,7 @@ func (h *host) keyEnded(ctx context.Context) bool {
 	}
 	return slices.ContainsFunc(k.Fingerprints, func(fingerprint string) bool {
 		err := order.CheckAuthor(read, k.Audience, fingerprint, k.Release, order.Clocks{Machine: now, Plane: now})
-		why, held := errors.AsType[*order.NotStarted](err)
-		return held && why.State == wire.OrderRefused
+		why, isNotStarted := errors.AsType[*order.NotStarted](err)
+		return isNotStarted && why.State == wire.OrderRefused
 	})
 }

@@ -24,8 +24,8 @@ const (
 	LastingFile  = "certificate.lasting"
 )
 
-// Held is a private key together with its certificate, if the plane has issued one. A Held is immutable.
-type Held struct {
+// KeyPair is a private key together with its certificate, if the plane has issued one. A KeyPair is immutable.
+type KeyPair struct {
 	Machine string
 	// Answers is the timestamp of the rotation request for which this key was created, or zero if there was no
 	// request.
@@ -44,10 +44,10 @@ type Held struct {
 }
 
 // Same reports whether h and o hold the same key.
-func (h *Held) Same(o *Held) bool { return h != nil && o != nil && h.key.Equal(o.key) }
+func (h *KeyPair) Same(o *KeyPair) bool { return h != nil && o != nil && h.key.Equal(o.key) }
 
 // KeyID returns a digest that identifies the key.
-func (h *Held) KeyID() string {
+func (h *KeyPair) KeyID() string {
 	b, err := x509.MarshalPKIXPublicKey(&h.key.PublicKey)
 	if err != nil {
 		panic(err) // cannot fail for a key of a supported curve
@@ -56,7 +56,7 @@ func (h *Held) KeyID() string {
 	return hex.EncodeToString(s[:])
 }
 
-// file is the JSON form of a Held. Sum is the digest of all other fields.
+// file is the JSON form of a KeyPair. Sum is the digest of all other fields.
 type file struct {
 	Schema   string    `json:"schema"`
 	Machine  string    `json:"machine"`
@@ -76,13 +76,13 @@ func (f file) sum() string {
 	f.Sum = ""
 	b, err := json.Marshal(f)
 	if err != nil {
-		panic(err) // json.Marshal cannot fail for strings, and for the times that Held.with accepts
+		panic(err) // json.Marshal cannot fail for strings, and for the times that KeyPair.with accepts
 	}
 	s := sha256.Sum256(b)
 	return hex.EncodeToString(s[:])
 }
 
-func encode(h *Held) ([]byte, error) {
+func encode(h *KeyPair) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(h.key)
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func encode(h *Held) ([]byte, error) {
 var errDamaged = errors.New("the file is damaged")
 
 // decode reads a file. Its errors never quote the content, which includes a private key.
-func decode(b []byte) (*Held, error) {
+func decode(b []byte) (*KeyPair, error) {
 	var f file
 	if json.Unmarshal(b, &f) != nil || f.Schema != fileSchema || f.sum() != f.Sum || !wire.IsMachineID(f.Machine) {
 		return nil, errDamaged
@@ -114,7 +114,7 @@ func decode(b []byte) (*Held, error) {
 	if !ok {
 		return nil, errDamaged
 	}
-	h := &Held{Machine: f.Machine, Answers: f.Answers, key: key}
+	h := &KeyPair{Machine: f.Machine, Answers: f.Answers, key: key}
 	if f.Chain == "" {
 		return h, nil
 	}
@@ -132,7 +132,7 @@ func decode(b []byte) (*Held, error) {
 //
 // The issuer of the certificate is not checked here, because the plane's listener checks it at
 // every connection (R27).
-func (h *Held) with(a wire.CertificateAnswer, plane string) (*Held, error) {
+func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
 	if len(a.Chain) > maxChainText {
 		return nil, errors.New("the plane's answer contains a certificate chain that is too long")
 	}
@@ -186,7 +186,7 @@ const (
 )
 
 // Request returns a PEM-encoded PKCS #10 certificate request for the key. The request has an empty subject.
-func (h *Held) Request() (string, error) {
+func (h *KeyPair) Request() (string, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, h.key)
 	if err != nil {
 		return "", err

@@ -35,13 +35,13 @@ type Store struct {
 	machine func() string
 	io      sync.Mutex // serializes disk access; never held during a network request
 
-	mu      sync.Mutex // guards the in-memory state; never held during disk access
-	held    [slots]*Held
-	damaged [slots]string
-	blocked error // why a file could not be read
-	tried   *Held // the key in certificate.next if its test connection has succeeded; otherwise nil
-	spoilt  *Held // key that was refused in a handshake and needs a new certificate
-	problem string
+	mu       sync.Mutex // guards the in-memory state; never held during disk access
+	keyPairs [slots]*KeyPair
+	damaged  [slots]string
+	blocked  error    // why a file could not be read
+	tried    *KeyPair // the key in certificate.next if its test connection has succeeded; otherwise nil
+	spoilt   *KeyPair // key that was refused in a handshake and needs a new certificate
+	problem  string
 }
 
 // Open reads the files. It never fails: a file that cannot be read is ignored.
@@ -50,7 +50,7 @@ func Open(d credential.FS, machine func() string) *Store {
 	s.Reload()
 	// The previous agentd process may already have authenticated with the key in certificate.next. If so, the
 	// plane now accepts no other key, so try that one first.
-	s.tried = s.held[next]
+	s.tried = s.keyPairs[next]
 	return s
 }
 
@@ -63,9 +63,9 @@ func (s *Store) Reload() {
 
 func (s *Store) reload() {
 	s.mu.Lock()
-	had := s.held
+	had := s.keyPairs
 	s.mu.Unlock()
-	var held [slots]*Held
+	var keyPairs [slots]*KeyPair
 	var damaged [slots]string
 	var blocked error
 	for i, name := range names {
@@ -75,7 +75,7 @@ func (s *Store) reload() {
 			continue
 		case err != nil:
 			// The key in memory stays valid if its file cannot be read.
-			held[i], blocked = had[i], fmt.Errorf("cannot read %s: %w", name, err)
+			keyPairs[i], blocked = had[i], fmt.Errorf("cannot read %s: %w", name, err)
 			continue
 		}
 		h, err := decode(b)
@@ -83,19 +83,19 @@ func (s *Store) reload() {
 		case err != nil:
 			damaged[i] = name + ": " + err.Error()
 		case had[i].Same(h) && had[i].chain == h.chain:
-			held[i] = had[i] // the file is unchanged, so keep the value in memory and its random renewal time
+			keyPairs[i] = had[i] // the file is unchanged, so keep the value in memory and its random renewal time
 		default:
-			held[i] = h
+			keyPairs[i] = h
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held, s.damaged, s.blocked = held, damaged, blocked
+	s.keyPairs, s.damaged, s.blocked = keyPairs, damaged, blocked
 }
 
 // mine returns held[i] if it belongs to this machine.
-func (s *Store) mine(i slot) *Held {
-	h := s.held[i]
+func (s *Store) mine(i slot) *KeyPair {
+	h := s.keyPairs[i]
 	if h == nil || h.Machine != s.machine() {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (s *Store) mine(i slot) *Held {
 
 // Present returns the key to use in TLS handshakes, or nil if there is none. It prefers the staged key
 // (certificate.next) once a connection with that key has succeeded. It does not check certificate expiry.
-func (s *Store) Present() *Held {
+func (s *Store) Present() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h := s.mine(next); h != nil && h.TLS != nil && s.tried.Same(h) {
@@ -114,14 +114,14 @@ func (s *Store) Present() *Held {
 }
 
 // Next returns the new key that is not in use yet, or nil.
-func (s *Store) Next() *Held {
+func (s *Store) Next() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mine(next)
 }
 
 // Current returns the key in use, or nil if the machine uses a bearer token.
-func (s *Store) Current() *Held {
+func (s *Store) Current() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mine(current)
@@ -129,7 +129,7 @@ func (s *Store) Current() *Held {
 
 // Earlier returns the keys that the machine used before the current one, newest first. A plane restored from a
 // backup may know only one of these.
-func (s *Store) Earlier() (keys []*Held) {
+func (s *Store) Earlier() (keys []*KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, i := range []slot{previous, lasting} {
@@ -141,7 +141,7 @@ func (s *Store) Earlier() (keys []*Held) {
 }
 
 // Usable reports whether h has a usable certificate. `now` is the current time on the plane's clock.
-func (s *Store) Usable(h *Held, now time.Time) bool {
+func (s *Store) Usable(h *KeyPair, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return h.TLS != nil && h != s.spoilt && now.Before(h.Expires)
@@ -153,7 +153,7 @@ const early = time.Hour
 
 // Due reports whether h needs a new certificate: about half of the lifetime has passed, the issue time is in
 // the future, or the plane's URL has changed. `now` is the time on the plane's clock.
-func (s *Store) Due(h *Held, now time.Time, plane string) bool {
+func (s *Store) Due(h *KeyPair, now time.Time, plane string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	life := h.Expires.Sub(h.IssuedAt)
@@ -161,7 +161,7 @@ func (s *Store) Due(h *Held, now time.Time, plane string) bool {
 }
 
 // Tried records that a test connection with the staged key h has succeeded.
-func (s *Store) Tried(h *Held) {
+func (s *Store) Tried(h *KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tried = h
@@ -170,10 +170,10 @@ func (s *Store) Tried(h *Held) {
 // Refused records that a connection using h failed. If h is the staged key, checks stop using it until a test
 // connection succeeds. If `handshake` is true, the server refused h during the TLS handshake, so h needs a new
 // certificate.
-func (s *Store) Refused(h *Held, handshake bool) {
+func (s *Store) Refused(h *KeyPair, handshake bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held[next].Same(h) {
+	if s.keyPairs[next].Same(h) {
 		s.tried = nil
 	}
 	if handshake {
@@ -183,7 +183,7 @@ func (s *Store) Refused(h *Held, handshake bool) {
 
 // Stage returns the key in certificate.next, creating it if necessary (step 1 in doc.go). `answers` is the
 // timestamp of the plane's rotation request; it is stored only with a newly created key.
-func (s *Store) Stage(answers time.Time) (*Held, error) {
+func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
 	s.io.Lock()
 	defer s.io.Unlock()
 	unlock, err := s.begin()
@@ -198,13 +198,13 @@ func (s *Store) Stage(answers time.Time) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Held{Machine: s.machine(), Answers: answers, key: key}
+	h := &KeyPair{Machine: s.machine(), Answers: answers, key: key}
 	return h, s.wrote(s.put(next, h))
 }
 
 // Certified writes the plane's certificate for h to the disk (step 3 in doc.go), and returns h with
 // the certificate. `plane` is the URL of the plane that issued it.
-func (s *Store) Certified(h *Held, a wire.CertificateAnswer, plane string) (*Held, error) {
+func (s *Store) Certified(h *KeyPair, a wire.CertificateAnswer, plane string) (*KeyPair, error) {
 	n, err := h.with(a, plane)
 	if err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (s *Store) Certified(h *Held, a wire.CertificateAnswer, plane string) (*Hel
 	defer unlock()
 	for i := range slots {
 		s.mu.Lock()
-		is := s.held[i].Same(h)
+		is := s.keyPairs[i].Same(h)
 		s.mu.Unlock()
 		if is && i >= previous {
 			// The plane was restored from a backup and knows only an earlier key. Stage that key in certificate.next.
@@ -244,7 +244,7 @@ func (s *Store) Promote() error {
 	}
 	defer unlock()
 	s.mu.Lock()
-	h, old := s.held[next], s.held[current]
+	h, old := s.keyPairs[next], s.keyPairs[current]
 	s.mu.Unlock()
 	if h == nil {
 		return s.wrote(nil)
@@ -253,12 +253,12 @@ func (s *Store) Promote() error {
 		if err := s.fs.Rename(CurrentFile, PreviousFile); err != nil {
 			return s.wrote(err)
 		}
-		s.set(func() { s.held[previous], s.held[current] = old, nil })
+		s.set(func() { s.keyPairs[previous], s.keyPairs[current] = old, nil })
 	}
 	if err := s.fs.Rename(NextFile, CurrentFile); err != nil {
 		return s.wrote(err)
 	}
-	s.set(func() { s.held[current], s.held[next], s.tried = h, nil, nil })
+	s.set(func() { s.keyPairs[current], s.keyPairs[next], s.tried = h, nil, nil })
 	return s.wrote(s.fs.SyncDir())
 }
 
@@ -267,7 +267,7 @@ func (s *Store) Promote() error {
 func (s *Store) KeepLasting() error {
 	s.mu.Lock()
 	h := s.mine(current)
-	done := h == nil || h.Same(s.held[lasting])
+	done := h == nil || h.Same(s.keyPairs[lasting])
 	s.mu.Unlock()
 	if done {
 		return nil
@@ -304,7 +304,7 @@ func (s *Store) putAway(i slot) error {
 
 func (s *Store) retire(i slot) error {
 	s.mu.Lock()
-	h, old := s.held[i], s.held[previous]
+	h, old := s.keyPairs[i], s.keyPairs[previous]
 	s.mu.Unlock()
 	if h == nil {
 		return nil
@@ -313,13 +313,13 @@ func (s *Store) retire(i slot) error {
 		if err := s.fs.Remove(NextFile); err != nil {
 			return err
 		}
-		s.set(func() { s.held[next], s.tried = nil, nil })
+		s.set(func() { s.keyPairs[next], s.tried = nil, nil })
 		return s.fs.SyncDir()
 	}
 	if err := s.fs.Rename(names[i], PreviousFile); err != nil {
 		return err
 	}
-	s.set(func() { s.held[previous], s.held[i] = h, nil })
+	s.set(func() { s.keyPairs[previous], s.keyPairs[i] = h, nil })
 	return s.fs.SyncDir()
 }
 
@@ -351,7 +351,7 @@ func (s *Store) begin() (unlock func(), err error) {
 	return unlock, nil
 }
 
-func (s *Store) put(i slot, h *Held) error {
+func (s *Store) put(i slot, h *KeyPair) error {
 	b, err := encode(h)
 	if err != nil {
 		return err
@@ -359,7 +359,7 @@ func (s *Store) put(i slot, h *Held) error {
 	if err := credential.Replace(s.fs, names[i], b); err != nil {
 		return fmt.Errorf("cannot write %s: %w", names[i], err)
 	}
-	s.set(func() { s.held[i], s.damaged[i] = h, "" })
+	s.set(func() { s.keyPairs[i], s.damaged[i] = h, "" })
 	return nil
 }
 

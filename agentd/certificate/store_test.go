@@ -94,7 +94,7 @@ func newAuthority(t testing.TB) authority {
 	return authority{k}
 }
 
-func (a authority) answer(t testing.TB, h *Held, from time.Time, life time.Duration) wire.CertificateAnswer {
+func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, life time.Duration) wire.CertificateAnswer {
 	t.Helper()
 	text, err := h.Request()
 	if err != nil {
@@ -116,11 +116,11 @@ func (a authority) answer(t testing.TB, h *Held, from time.Time, life time.Durat
 
 // plane is the plane's record of one machine, with the keys that it accepts.
 type plane struct {
-	key, next *Held
-	past      []*Held
+	key, next *KeyPair
+	past      []*KeyPair
 }
 
-func (p *plane) use(h *Held) {
+func (p *plane) use(h *KeyPair) {
 	if h.Same(p.next) {
 		if p.key != nil {
 			p.past = append(p.past, p.key)
@@ -243,7 +243,7 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 	}
 	good := a.answer(t, h, now, time.Hour)
 	for name, bad := range map[string]wire.CertificateAnswer{
-		"another key":     a.answer(t, &Held{Machine: machine, key: other}, now, time.Hour),
+		"another key":     a.answer(t, &KeyPair{Machine: machine, key: other}, now, time.Hour),
 		"another machine": {Machine: "m_bbbbbbbbbbbbbbbbbbbbbbbbbb", Chain: good.Chain, URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
 		"no chain":        {Machine: machine, URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
 		"no place":        {Machine: machine, Chain: good.Chain, URL: "http://plane.example", IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
@@ -336,7 +336,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 	}
 }
 
-func keyText(t *testing.T, h *Held) string {
+func keyText(t *testing.T, h *KeyPair) string {
 	t.Helper()
 	b, err := encode(h)
 	var f file

@@ -79,7 +79,7 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 }
 
 // needsRenewal reports whether h needs another certificate.
-func (l *Loop) needsRenewal(h *certificate.Held) bool {
+func (l *Loop) needsRenewal(h *certificate.KeyPair) bool {
 	p, _ := l.Store.Plane()
 	return p != nil && l.MutualTLS.Certs.Due(h, l.planeNow(), p.URL)
 }
@@ -93,7 +93,7 @@ func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err erro
 	earlier := r.renewEarlier
 	r.renewEarlier = false
 	l.mu.Unlock()
-	keys := []*certificate.Held{r.Certs.Present()}
+	keys := []*certificate.KeyPair{r.Certs.Present()}
 	if keys[0] == nil || earlier {
 		keys = r.Certs.Earlier()
 	}
@@ -105,7 +105,7 @@ func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err erro
 	return moved, err
 }
 
-func (l *Loop) renewKey(ctx context.Context, client Plane, h *certificate.Held) (moved bool, err error) {
+func (l *Loop) renewKey(ctx context.Context, client Plane, h *certificate.KeyPair) (moved bool, err error) {
 	r := l.MutualTLS
 	usable, url := r.Certs.Usable(h, l.planeNow()), h.URL
 	if err := l.certify(ctx, client, h); err != nil {
@@ -125,7 +125,7 @@ func (l *Loop) renewKey(ctx context.Context, client Plane, h *certificate.Held) 
 var errNoCertifier = errors.New("the client for this plane cannot request certificates")
 
 // certify requests a certificate for h and stores it.
-func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.Held) error {
+func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.KeyPair) error {
 	p, _ := l.Store.Plane()
 	if p == nil {
 		return nil
@@ -135,7 +135,7 @@ func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.Held) 
 
 // certifyAt requests a certificate for h and stores it. `at` is the issuing plane's URL, which may be a new one
 // that the machine is still testing.
-func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held, at string) error {
+func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.KeyPair, at string) error {
 	r := l.MutualTLS
 	via, ok := through.(Certifier)
 	if !ok {

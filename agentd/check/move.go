@@ -103,7 +103,7 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 
 // likely returns the certificate that the plane has last accepted, or else the one that the machine would present. It
 // returns nil if the machine uses its bearer token.
-func (l *Loop) likely() *certificate.Held {
+func (l *Loop) likely() *certificate.KeyPair {
 	if h := l.known(); h != nil || l.MutualTLS == nil {
 		return h
 	}

@@ -105,7 +105,7 @@ func (l *Loop) candidateOf(a auth) candidate {
 
 // cert returns the key and certificate for the next check, or nil if the check presents the bearer
 // token.
-func (r *MutualTLS) cert() *certificate.Held {
+func (r *MutualTLS) cert() *certificate.KeyPair {
 	switch next := r.Certs.Next(); {
 	case r.next == newest:
 		return r.Certs.Present()
@@ -122,7 +122,7 @@ func (r *MutualTLS) cert() *certificate.Held {
 // the bearer token in cred.
 type auth struct {
 	cred credential.Credential
-	cert *certificate.Held
+	cert *certificate.KeyPair
 }
 
 // answers returns the timestamp of the rotation request that led to this key or token, or zero if no rotation
@@ -202,7 +202,7 @@ func (r *MutualTLS) close() {
 }
 
 // known returns the certificate that the last accepted check presented, or nil.
-func (l *Loop) known() *certificate.Held {
+func (l *Loop) known() *certificate.KeyPair {
 	if l.MutualTLS == nil {
 		return nil
 	}
@@ -376,20 +376,20 @@ func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests)
 
 // afterCertificate runs after the plane has accepted a check that presented a certificate. It continues any
 // rotation of the key or the bearer token.
-func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, held *certificate.Held, req wire.Requests) (moved bool, err error) {
+func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
-	if held.Same(certs.Next()) {
+	if keyPair.Same(certs.Next()) {
 		if err := certs.Promote(); err != nil {
 			return false, err
 		}
-		l.Log.Info("the machine now uses a new client certificate", "expires", held.Expires)
+		l.Log.Info("the machine now uses a new client certificate", "expires", keyPair.Expires)
 	}
 	if l.Store.Lasts() {
 		if err := certs.KeepLasting(); err != nil {
 			return false, err
 		}
 	}
-	if req.Rotate == nil || req.RotateKind != wire.KindBearer && req.Rotate.Equal(held.Answers) {
+	if req.Rotate == nil || req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.Answers) {
 		// If a rotation of the bearer token was started earlier, complete it now.
 		if moved, err = l.Store.Advance(ctx, mutual, nil); err != nil {
 			return false, err

@@ -153,7 +153,7 @@ func (o *overseer) agentExited() bool {
 	return o.agent > 1 && os.Getppid() != o.agent
 }
 
-// settle points `current` at a version that has passed its trial. If place.HeldFile excludes this version from
+// settle points `current` at a version that has passed its trial. If place.SkippedVersionFile excludes this version from
 // automatic updates, settle removes that file.
 func settle(data, artifact string) error {
 	current, next := filepath.Join(data, place.CurrentLink), filepath.Join(place.VersionsDir, artifact)
@@ -171,9 +171,9 @@ func settle(data, artifact string) error {
 			return err
 		}
 	}
-	held := filepath.Join(data, place.HeldFile)
-	if b, err := os.ReadFile(held); err == nil && strings.TrimSpace(string(b)) == artifact {
-		return durable.Remove(held)
+	skippedFile := filepath.Join(data, place.SkippedVersionFile)
+	if b, err := os.ReadFile(skippedFile); err == nil && strings.TrimSpace(string(b)) == artifact {
+		return durable.Remove(skippedFile)
 	}
 	return nil
 }

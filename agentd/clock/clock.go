@@ -85,17 +85,17 @@ func Fixed(now func() time.Time) Source {
 type Watch struct {
 	src Source
 
-	mu    sync.Mutex
-	last  Reading
-	held  bool
-	since time.Duration // monotonic time at which the wait for clock sync began; valid only if `held`
+	mu         sync.Mutex
+	last       Reading
+	awaitsSync bool
+	since      time.Duration // monotonic time at which the wait for clock sync began; valid only if `awaitsSync`
 }
 
 // New returns a Watch and takes the initial reading, which the first call to Look compares against.
 func New(src Source) *Watch {
 	w := &Watch{src: src, last: src.Read()}
 	if b := w.last.Boot; b > 0 && b < fresh {
-		w.held, w.since = true, w.last.Mono
+		w.awaitsSync, w.since = true, w.last.Mono
 	}
 	return w
 }
@@ -136,8 +136,8 @@ func (w *Watch) Look() Change {
 		c.Slept = is.Boot - was.Boot - ran
 		c.Stepped -= c.Slept
 	}
-	if c.Matters() && !w.held {
-		w.held, w.since = true, is.Mono
+	if c.Matters() && !w.awaitsSync {
+		w.awaitsSync, w.since = true, is.Mono
 	}
 	return c
 }
@@ -154,12 +154,12 @@ func (w *Watch) Slept() bool {
 func (w *Watch) Hold(most time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.held {
+	if !w.awaitsSync {
 		return 0
 	}
 	left := most - (w.src.Read().Mono - w.since)
 	if left <= 0 || w.src.Synced() {
-		w.held = false
+		w.awaitsSync = false
 		return 0
 	}
 	return min(left, recheck)

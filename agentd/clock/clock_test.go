@@ -94,7 +94,7 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 			h.r.Boot = time.Second
 		}
 		w := New(h.source())
-		var held time.Duration // how long the caller has waited without interruption, not counting sleep
+		var blockedFor time.Duration // how long the caller has waited without interruption, not counting sleep
 		for range rapid.IntRange(1, 200).Draw(t, "looks") {
 			switch rapid.IntRange(0, 4).Draw(t, "what") {
 			case 0:
@@ -107,17 +107,17 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 			if d < 0 || d > recheck {
 				t.Fatalf("asked to wait %v", d)
 			}
-			if c.Matters() && d == 0 && held == 0 {
+			if c.Matters() && d == 0 && blockedFor == 0 {
 				t.Fatal("a clock that was set is believed at once")
 			}
 			if d == 0 {
-				held = 0
+				blockedFor = 0
 				h.run(time.Second)
 				continue
 			}
 			h.run(d)
-			if held += d; held > Settle {
-				t.Fatalf("held back for %v", held)
+			if blockedFor += d; blockedFor > Settle {
+				t.Fatalf("held back for %v", blockedFor)
 			}
 		}
 	})

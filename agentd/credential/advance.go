@@ -35,7 +35,7 @@ func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (mov
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range slots {
-		if s.held[i].is(target) {
+		if s.loaded[i].is(target) {
 			s.cursor = i
 			s.accepted = nil // nothing more to do until the plane accepts the next check
 			return true, nil
@@ -61,7 +61,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	// generation; never replace it.
 	lost := s.reload()
 	s.mu.Lock()
-	held, damaged, record, blocked := s.held, s.damaged, s.record, s.blocked
+	loaded, damaged, record, blocked := s.loaded, s.damaged, s.record, s.blocked
 	stale := s.accepted == nil
 	s.mu.Unlock()
 	switch {
@@ -74,38 +74,38 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		if err := s.stage(lost, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot restore a credential that disappeared from the disk: %w", err))
 		}
-		held, damaged[next] = s.moveToNext(lost), ""
+		loaded, damaged[next] = s.moveToNext(lost), ""
 		if lost.is(acc) {
 			s.restored.Store(true)
 		}
 	}
-	if acc.is(held[next]) {
-		if err := s.promote(held, damaged); err != nil {
+	if acc.is(loaded[next]) {
+		if err := s.promote(loaded, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot switch to the new credential: %w", err))
 		}
 		s.mu.Lock()
-		held, damaged = s.held, s.damaged
+		loaded, damaged = s.loaded, s.damaged
 		s.mu.Unlock()
 	}
 	lasts := record.lasts() && record.Generation == acc.Generation
-	if lasts && acc.is(held[current]) && !acc.is(held[lasting]) {
+	if lasts && acc.is(loaded[current]) && !acc.is(loaded[lasting]) {
 		if err := s.keepLasting(acc, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot keep a copy of the credential: %w", err))
 		}
-		held[lasting] = acc
+		loaded[lasting] = acc
 	}
 	s.saveRecord(record)
-	for _, c := range held {
+	for _, c := range loaded {
 		if c != nil && c.Generation == acc.Generation+1 {
 			return c, nil
 		}
 	}
 	newest := true
-	for _, c := range held {
+	for _, c := range loaded {
 		newest = newest && (c == nil || c.Generation <= acc.Generation)
 	}
-	if !newest && lasts && acc.is(held[lasting]) {
-		if err := s.returnTo(acc, held, damaged); err != nil {
+	if !newest && lasts && acc.is(loaded[lasting]) {
+		if err := s.returnTo(acc, loaded, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot switch back to an earlier credential: %w", err))
 		}
 	}
@@ -153,7 +153,7 @@ func (s *Store) stage(c *Credential, damaged [slots]string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held[next], s.damaged[next] = c, ""
+	s.loaded[next], s.damaged[next] = c, ""
 	if s.cursor == next {
 		s.cursor = current // present the accepted credential until the plane has the digest of c
 	}
@@ -165,21 +165,21 @@ func (s *Store) stage(c *Credential, damaged [slots]string) error {
 func (s *Store) moveToNext(c *Credential) [slots]*Credential {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held[current].is(c) {
-		s.held[current] = nil
+	if s.loaded[current].is(c) {
+		s.loaded[current] = nil
 		s.cursor = next
 	}
-	return s.held
+	return s.loaded
 }
 
 // promote makes credential.next the current credential, and keeps the old one as
 // credential.previous (step 4 in doc.go).
-func (s *Store) promote(held [slots]*Credential, damaged [slots]string) error {
+func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error {
 	if err := s.setAside(current, damaged); err != nil {
 		return err
 	}
-	if held[current] != nil {
-		if err := s.copyCurrent(previous, held[current], damaged); err != nil {
+	if loaded[current] != nil {
+		if err := s.copyCurrent(previous, loaded[current], damaged); err != nil {
 			return err
 		}
 	}
@@ -193,16 +193,16 @@ func (s *Store) promote(held [slots]*Credential, damaged [slots]string) error {
 	if err != nil {
 		return err
 	}
-	if c, err := decode(b); err != nil || !c.is(held[next]) {
+	if c, err := decode(b); err != nil || !c.is(loaded[next]) {
 		return errors.New("the credential file does not contain the new credential after the rename")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if held[current] != nil {
-		s.held[previous] = held[current]
+	if loaded[current] != nil {
+		s.loaded[previous] = loaded[current]
 		s.damaged[previous] = ""
 	}
-	s.held[current], s.held[next] = held[next], nil
+	s.loaded[current], s.loaded[next] = loaded[next], nil
 	s.damaged[current] = ""
 	if s.cursor == next {
 		s.cursor = current
@@ -242,16 +242,16 @@ func (s *Store) keepLasting(c *Credential, damaged [slots]string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held[lasting], s.damaged[lasting] = c, ""
+	s.loaded[lasting], s.damaged[lasting] = c, ""
 	return nil
 }
 
 // returnTo makes c, the credential in credential.lasting, the current credential again. It deletes all later
 // generations, because the plane was restored from a backup and no longer knows them. The next call of prepare
 // creates the generation after c.
-func (s *Store) returnTo(c *Credential, held [slots]*Credential, damaged [slots]string) error {
+func (s *Store) returnTo(c *Credential, loaded [slots]*Credential, damaged [slots]string) error {
 	for _, i := range []slot{next, previous} {
-		if held[i] != nil {
+		if loaded[i] != nil {
 			if err := s.fs.Remove(names[i]); err != nil {
 				return err
 			}

@@ -29,24 +29,24 @@ type Fetcher interface {
 
 // gates is the state of the gate token. It is guarded by Store.mu.
 type gates struct {
-	held         *wire.CredentialGate // the most recently accepted or installed token
-	next         *wire.CredentialGate // a fetched token that the plane has not accepted yet
-	nextRefused  bool                 // the plane refused `next`, so the machine presents `held`
-	nextAccepted bool                 // the plane accepted `next`
-	heldAccepted bool                 // the plane accepted `held` after refusing `next`
-	problem      string               // why the last write failed
+	loaded         *wire.CredentialGate // the most recently accepted or installed token
+	next           *wire.CredentialGate // a fetched token that the plane has not accepted yet
+	nextRefused    bool                 // the plane refused `next`, so the machine presents `loaded`
+	nextAccepted   bool                 // the plane accepted `next`
+	loadedAccepted bool                 // the plane accepted `loaded` after refusing `next`
+	problem        string               // why the last write failed
 }
 
 func (g *gates) present() *wire.CredentialGate {
-	if g.next != nil && (!g.nextRefused || g.held == nil) {
+	if g.next != nil && (!g.nextRefused || g.loaded == nil) {
 		return g.next
 	}
-	return g.held
+	return g.loaded
 }
 
 // version returns the token with this version, or nil.
 func (g *gates) version(version int64) *wire.CredentialGate {
-	for _, v := range []*wire.CredentialGate{g.next, g.held} {
+	for _, v := range []*wire.CredentialGate{g.next, g.loaded} {
 		if v != nil && v.Version == version {
 			return v
 		}
@@ -55,7 +55,7 @@ func (g *gates) version(version int64) *wire.CredentialGate {
 }
 
 // use selects v as the token to present. v must be g.held or g.next.
-func (g *gates) use(v *wire.CredentialGate) { g.nextRefused, g.heldAccepted = v != g.next, false }
+func (g *gates) use(v *wire.CredentialGate) { g.nextRefused, g.loadedAccepted = v != g.next, false }
 
 // readGate reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe: the
 // machine writes a new token and reads it back before it presents it, so a partly written token was never used.
@@ -78,7 +78,7 @@ func (s *Store) readGate() (g gates, err error) {
 	if err != nil {
 		return g, errDamaged
 	}
-	g.held = &v
+	g.loaded = &v
 	if g.next != nil && *g.next == v {
 		g.next = nil
 	}
@@ -89,7 +89,7 @@ func (s *Store) readGate() (g gates, err error) {
 // marked as accepted or refused.
 func (g *gates) adopt(disk gates) {
 	if g.next != nil && disk.next != nil && *g.next == *disk.next {
-		disk.nextRefused, disk.nextAccepted, disk.heldAccepted = g.nextRefused, g.nextAccepted, g.heldAccepted
+		disk.nextRefused, disk.nextAccepted, disk.loadedAccepted = g.nextRefused, g.nextAccepted, g.loadedAccepted
 	}
 	disk.problem = g.problem
 	*g = disk
@@ -101,8 +101,8 @@ func (s *Store) GateAccepted(version int64) {
 	defer s.mu.Unlock()
 	if n := s.gates.next; n != nil && n.Version == version {
 		s.gates.nextAccepted = true
-	} else if h := s.gates.held; n != nil && h != nil && h.Version == version {
-		s.gates.heldAccepted = true
+	} else if h := s.gates.loaded; n != nil && h != nil && h.Version == version {
+		s.gates.loadedAccepted = true
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 	}
 	s.mu.Lock()
 	p := s.gates.present()
-	if want == 0 && s.gates.next != nil && s.gates.nextRefused && s.gates.heldAccepted {
+	if want == 0 && s.gates.next != nil && s.gates.nextRefused && s.gates.loadedAccepted {
 		s.mu.Unlock()
 		return false, s.dropNext()
 	}
@@ -159,7 +159,7 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 		}
 		s.mu.Lock()
 		for i := range slots {
-			if s.held[i].is(&c) {
+			if s.loaded[i].is(&c) {
 				s.cursor = i
 			}
 		}
@@ -174,7 +174,7 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 		// a current and a new gate token, switch to the one that it did not present last.
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if g := &s.gates; g.next != nil && g.held != nil {
+		if g := &s.gates; g.next != nil && g.loaded != nil {
 			g.nextRefused = !g.nextRefused
 			return true, last
 		}
@@ -207,7 +207,7 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 		return false, s.wroteGate(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
 	s.mu.Lock()
-	s.gates.next, s.gates.nextRefused, s.gates.nextAccepted, s.gates.heldAccepted = &v, false, false, false
+	s.gates.next, s.gates.nextRefused, s.gates.nextAccepted, s.gates.loadedAccepted = &v, false, false, false
 	s.mu.Unlock()
 	return true, s.wroteGate(nil)
 }
@@ -248,7 +248,7 @@ func (s *Store) keepGate() error {
 		return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
 	}
 	s.mu.Lock()
-	s.gates.held, s.gates.next, s.gates.nextAccepted, s.gates.nextRefused = n, nil, false, false
+	s.gates.loaded, s.gates.next, s.gates.nextAccepted, s.gates.nextRefused = n, nil, false, false
 	s.mu.Unlock()
 	return s.wroteGate(nil)
 }
@@ -267,7 +267,7 @@ func (s *Store) dropNext() error {
 		return s.wroteGate(fmt.Errorf("cannot remove the gate token that the plane withdrew: %w", err))
 	}
 	s.mu.Lock()
-	s.gates.next, s.gates.nextRefused, s.gates.heldAccepted = nil, false, false
+	s.gates.next, s.gates.nextRefused, s.gates.loadedAccepted = nil, false, false
 	s.mu.Unlock()
 	return s.wroteGate(nil)
 }

@@ -56,13 +56,13 @@ func (s *fullDir) Write(name string, data []byte) error {
 }
 
 // gatedStore returns a store that was installed with a gate token.
-func gatedStore(t *testing.T, held *wire.CredentialGate) (s *Store, fs *fullDir, c Credential, dir string) {
+func gatedStore(t *testing.T, loaded *wire.CredentialGate) (s *Store, fs *fullDir, c Credential, dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	fs = &fullDir{Dir: Dir(dir)}
 	s = Open(fs)
 	doc := testDoc()
-	doc.Gate = held
+	doc.Gate = loaded
 	if _, err := s.Install(doc, false); err != nil {
 		t.Fatal(err)
 	}
@@ -182,9 +182,9 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 // A machine that was offline during one or several rotations finds the current
 // token.
 func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
-	for name, held := range map[string]*wire.CredentialGate{"an old one": gateOf(1), "none": nil, "a later one than is given": gateOf(9)} {
+	for name, loaded := range map[string]*wire.CredentialGate{"an old one": gateOf(1), "none": nil, "a later one than is given": gateOf(9)} {
 		t.Run(name, func(t *testing.T) {
-			s, _, c, dir := gatedStore(t, held)
+			s, _, c, dir := gatedStore(t, loaded)
 			g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
 			if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
 				t.Fatal(moved, err)

@@ -105,20 +105,20 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	defer unlock()
 	s.reload()
 	s.mu.Lock()
-	held, damaged, plane, record, revoked := s.held, s.damaged, s.plane, s.record, s.revoked != nil
+	loaded, damaged, plane, record, revoked := s.loaded, s.damaged, s.plane, s.record, s.revoked != nil
 	s.mu.Unlock()
 	if err := s.Readable(); err != nil && !force {
 		return "", err
 	}
 
 	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
-	old := newest(held)
+	old := newest(loaded)
 	proven := record != nil && !revoked
 	outcome = Installed
 	if old != nil {
 		outcome = Replaced
 		switch {
-		case old.Machine == c.Machine && holds(held, c):
+		case old.Machine == c.Machine && holds(loaded, c):
 			outcome = Same
 		case force:
 		case old.Machine == c.Machine && proven && old.Generation >= c.Generation:
@@ -133,7 +133,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	}
 	defer s.reload()
 	if outcome == Replaced {
-		if err := s.moveAside(held, damaged); err != nil {
+		if err := s.moveAside(loaded, damaged); err != nil {
 			return "", s.wrote(fmt.Errorf("cannot rename the old credential: %w", err))
 		}
 	}
@@ -170,9 +170,9 @@ func (s *Store) Readable() error {
 		WithHint("make the file readable, or give --replace to install the new credential anyway")
 }
 
-func newest(held [slots]*Credential) *Credential {
+func newest(loaded [slots]*Credential) *Credential {
 	var best *Credential
-	for _, c := range held {
+	for _, c := range loaded {
 		if c != nil && (best == nil || c.Generation > best.Generation) {
 			best = c
 		}
@@ -180,8 +180,8 @@ func newest(held [slots]*Credential) *Credential {
 	return best
 }
 
-func holds(held [slots]*Credential, c *Credential) bool {
-	for _, o := range held {
+func holds(loaded [slots]*Credential, c *Credential) bool {
+	for _, o := range loaded {
 		if o.is(c) {
 			return true
 		}
@@ -191,8 +191,8 @@ func holds(held [slots]*Credential, c *Credential) bool {
 
 // moveAside renames the old credential to credential.replaced, and removes its other generations and the saved
 // machine record.
-func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error {
-	if held[current] != nil {
+func (s *Store) moveAside(loaded [slots]*Credential, damaged [slots]string) error {
+	if loaded[current] != nil {
 		if err := s.fs.Rename(CurrentFile, ReplacedFile); err != nil {
 			return err
 		}
@@ -202,8 +202,8 @@ func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error 
 		switch {
 		case damaged[i] != "":
 			err = s.setAside(i, damaged)
-		case held[i] == nil:
-		case held[current] == nil && i == next: // there is no current credential, so save credential.next instead
+		case loaded[i] == nil:
+		case loaded[current] == nil && i == next: // there is no current credential, so save credential.next instead
 			err = s.fs.Rename(names[i], ReplacedFile)
 		default:
 			err = s.fs.Remove(names[i])

@@ -269,7 +269,7 @@ func (s *Store) credentials() (out []Credential) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range slots {
-		if c := s.held[(s.cursor+i)%slots]; c != nil && !slices.ContainsFunc(out, func(o Credential) bool { return o.is(c) }) {
+		if c := s.loaded[(s.cursor+i)%slots]; c != nil && !slices.ContainsFunc(out, func(o Credential) bool { return o.is(c) }) {
 			out = append(out, *c)
 		}
 	}
@@ -279,12 +279,12 @@ func (s *Store) credentials() (out []Credential) {
 // move saves a signed statement to plane.next and tests the new configuration. It commits the change if the
 // test succeeds, and discards it otherwise.
 func (s *Store) move(ctx context.Context, m *wire.Material, try Try) (moved bool, err error) {
-	held, next, err := s.stageStatement(m)
+	loaded, next, err := s.stageStatement(m)
 	if err != nil {
 		s.backOff(m.Kind)
 		return false, s.refusedStatement(fmt.Errorf("cannot accept version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
-	return s.decide(ctx, held, next, m, try)
+	return s.decide(ctx, loaded, next, m, try)
 }
 
 // resumeMove continues with a statement that was staged before a crash.
@@ -316,17 +316,17 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 }
 
 // stageStatement verifies a statement and writes it to plane.next.
-func (s *Store) stageStatement(m *wire.Material) (held, next Plane, err error) {
+func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error) {
 	s.io.Lock()
 	defer s.io.Unlock()
 	unlock, err := s.fs.Lock()
 	if err != nil {
-		return held, next, err
+		return loaded, next, err
 	}
 	defer unlock()
 	p, _ := s.Plane()
 	if p == nil {
-		return held, next, errors.New("this machine has no plane URL")
+		return loaded, next, errors.New("this machine has no plane URL")
 	}
 	if next, err = s.apply(*p, m); err != nil {
 		return *p, next, err
@@ -343,8 +343,8 @@ func (s *Store) stageStatement(m *wire.Material) (held, next Plane, err error) {
 
 // decide tests the configuration from the staged statement. It commits the change if the test succeeds, and
 // discards it otherwise.
-func (s *Store) decide(ctx context.Context, held, next Plane, m *wire.Material, try Try) (moved bool, err error) {
-	if next.URL != held.URL || next.RootsPEM != held.RootsPEM {
+func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material, try Try) (moved bool, err error) {
+	if next.URL != loaded.URL || next.RootsPEM != loaded.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
 			if ctx.Err() != nil {
 				return false, err // the trial was interrupted; the next call repeats it
@@ -353,7 +353,7 @@ func (s *Store) decide(ctx context.Context, held, next Plane, m *wire.Material, 
 			return false, errors.Join(s.refusedStatement(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.drop())
 		}
 	}
-	if err := s.keep(held, m); err != nil {
+	if err := s.keep(loaded, m); err != nil {
 		return false, s.refusedStatement(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
 	s.resetBackoff(m.Kind)
@@ -361,7 +361,7 @@ func (s *Store) decide(ctx context.Context, held, next Plane, m *wire.Material, 
 }
 
 // keep writes a successfully tested configuration to plane.json.
-func (s *Store) keep(held Plane, m *wire.Material) error {
+func (s *Store) keep(loaded Plane, m *wire.Material) error {
 	s.io.Lock()
 	defer s.io.Unlock()
 	unlock, err := s.fs.Lock()
@@ -371,16 +371,16 @@ func (s *Store) keep(held Plane, m *wire.Material) error {
 	defer unlock()
 	// An install may have replaced plane.json or removed a signer while the new configuration was being tested,
 	// so verify both again.
-	if now, err := s.decodePlane(PlaneFile); err != nil || *now != held {
+	if now, err := s.decodePlane(PlaneFile); err != nil || *now != loaded {
 		return errors.New("the stored configuration changed while the new one was being tested")
 	}
-	next, err := s.apply(held, m)
+	next, err := s.apply(loaded, m)
 	if err != nil {
 		return err
 	}
-	at, other := time.Now(), held.URL != next.URL || held.RootsPEM != next.RootsPEM
+	at, other := time.Now(), loaded.URL != next.URL || loaded.RootsPEM != next.RootsPEM
 	if other {
-		b, err := json.Marshal(formerFile{planeFile(held), at})
+		b, err := json.Marshal(formerFile{planeFile(loaded), at})
 		if err != nil {
 			return err
 		}
@@ -400,7 +400,7 @@ func (s *Store) keep(held Plane, m *wire.Material) error {
 	}
 	s.mu.Lock()
 	if other {
-		s.former, s.replacedAt = &held, at
+		s.former, s.replacedAt = &loaded, at
 	}
 	s.plane = &next
 	s.mu.Unlock()

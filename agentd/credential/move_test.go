@@ -377,7 +377,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 		vouch := map[string]bool{roots[0]: true, roots[1]: true, roots[2]: true}
 		version := int64(1)
 		plane := statements{}
-		held := *p
+		loaded := *p
 		check := func() {
 			for i, m := range d.images() {
 				f := m[PlaneFile]
@@ -391,8 +391,8 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					got.TrustVersion > 0 && said[wire.MaterialTrust][got.TrustVersion] != got.RootsPEM {
 					r.Fatalf("image %d: %s: %v", i, f.data, err)
 				}
-				if got.URLVersion < held.URLVersion || got.TrustVersion < held.TrustVersion {
-					r.Fatalf("image %d went back from %+v to %+v", i, held, got)
+				if got.URLVersion < loaded.URLVersion || got.TrustVersion < loaded.TrustVersion {
+					r.Fatalf("image %d went back from %+v to %+v", i, loaded, got)
 				}
 			}
 		}
@@ -428,7 +428,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				if now, _ := s.Plane(); now == nil {
 					r.Fatal("the machine knows no plane")
 				} else {
-					held = *now
+					loaded = *now
 				}
 			}()
 			f() // ignore a failure, because the next call must repair it

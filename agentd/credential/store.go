@@ -87,7 +87,7 @@ type Store struct {
 	restored atomic.Bool // see TakeRestored
 
 	mu          sync.Mutex // guards the in-memory state; never held during disk access
-	held        [slots]*Credential
+	loaded      [slots]*Credential
 	damaged     [slots]string
 	blocked     error // why a file could not be read or synced
 	cursor      slot
@@ -125,10 +125,10 @@ func (s *Store) Reload() {
 // If a file cannot be read, the in-memory copy stays valid. A process that has run out of file descriptors
 // therefore keeps its identity.
 func (s *Store) reload() (lost *Credential) {
-	var held [slots]*Credential
+	var loaded [slots]*Credential
 	var damaged [slots]string
 	s.mu.Lock()
-	had := s.held
+	had := s.loaded
 	s.mu.Unlock()
 	var blocked error
 	for i, name := range names {
@@ -139,9 +139,9 @@ func (s *Store) reload() (lost *Credential) {
 			continue
 		case errors.As(err, &errno):
 			blocked = fmt.Errorf("cannot read %s: %w", name, err)
-			held[i] = had[i]
+			loaded[i] = had[i]
 		case err == nil:
-			held[i], err = decode(b)
+			loaded[i], err = decode(b)
 		}
 		if err != nil {
 			damaged[i] = fmt.Sprintf("%s: %v", name, err)
@@ -150,18 +150,18 @@ func (s *Store) reload() (lost *Credential) {
 	// A rotation always leaves files with the same machine ID and with generations in order. Any other state
 	// means that another program changed them. In that case, trust only the file `credential`, and report the
 	// others as damaged.
-	if c := held[current]; c != nil {
+	if c := loaded[current]; c != nil {
 		for _, i := range []slot{next, previous, lasting} {
-			o := held[i]
+			o := loaded[i]
 			if o != nil && (o.Machine != c.Machine || i == next && o.Generation <= c.Generation || i != next && o.Generation > c.Generation) {
-				damaged[i], held[i] = names[i]+": its machine ID or generation contradicts the file "+CurrentFile, nil
+				damaged[i], loaded[i] = names[i]+": its machine ID or generation contradicts the file "+CurrentFile, nil
 			}
 		}
 	}
 	// Another process may have been killed between renaming a file and syncing the directory. Sync now, so that a
 	// power cut cannot undo the rename once the file is in use.
-	for i := range held {
-		s.unsynced = s.unsynced || held[i] != nil && !held[i].is(had[i])
+	for i := range loaded {
+		s.unsynced = s.unsynced || loaded[i] != nil && !loaded[i].is(had[i])
 	}
 	if s.unsynced {
 		if err := s.fs.SyncDir(); err == nil {
@@ -182,12 +182,12 @@ func (s *Store) reload() (lost *Credential) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	lost, in := s.lostLocked(held)
+	lost, in := s.lostLocked(loaded)
 	if lost != nil {
-		held[in] = lost
+		loaded[in] = lost
 	}
-	same := s.held[s.cursor].is(held[s.cursor])
-	s.held, s.damaged, s.blocked = held, damaged, blocked
+	same := s.loaded[s.cursor].is(loaded[s.cursor])
+	s.loaded, s.damaged, s.blocked = loaded, damaged, blocked
 	s.planeErr = planeErr
 	if !unread { // keep the old values if a file could not be read
 		s.plane, s.former, s.replacedAt = plane, former, replacedAt
@@ -216,11 +216,11 @@ func (s *Store) reload() (lost *Credential) {
 // lostLocked returns a credential that has disappeared from the disk without being replaced, or nil. It
 // considers only the staged credential, which may already have been presented, and the last accepted one.
 func (s *Store) lostLocked(disk [slots]*Credential) (*Credential, slot) {
-	if n := s.held[next]; n != nil && disk[next] == nil && s.held[current].is(disk[current]) {
+	if n := s.loaded[next]; n != nil && disk[next] == nil && s.loaded[current].is(disk[current]) {
 		return n, next
 	}
 	acc := s.accepted
-	if acc == nil || !acc.is(s.held[s.cursor]) || disk[current] != nil {
+	if acc == nil || !acc.is(s.loaded[s.cursor]) || disk[current] != nil {
 		return nil, 0
 	}
 	for _, c := range disk[:lasting] {
@@ -248,7 +248,7 @@ func (s *Store) Machine() string {
 
 func (s *Store) machineLocked() string {
 	for _, i := range []slot{current, next, previous, lasting} {
-		if c := s.held[i]; c != nil {
+		if c := s.loaded[i]; c != nil {
 			return c.Machine
 		}
 	}
@@ -268,7 +268,7 @@ func (s *Store) Present() (Credential, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for range slots {
-		if c := s.held[s.cursor]; c != nil {
+		if c := s.loaded[s.cursor]; c != nil {
 			return *c, true
 		}
 		s.cursor = (s.cursor + 1) % slots
@@ -302,7 +302,7 @@ func (s *Store) Confirmed(machine string, generation int64, key string, at time.
 	defer s.mu.Unlock()
 	s.confirmLocked(Record{Machine: machine, Generation: generation, Key: key, At: at})
 	s.accepted = nil
-	for _, c := range s.held {
+	for _, c := range s.loaded {
 		if c != nil && c.Machine == machine && c.Generation == generation {
 			s.accepted = c
 		}
@@ -336,7 +336,7 @@ func (s *Store) Lasts() bool {
 func (s *Store) Refused(c Credential, code string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !c.is(s.held[s.cursor]) {
+	if !c.is(s.loaded[s.cursor]) {
 		return // c is no longer the presented credential, because the files have changed
 	}
 	s.accepted = nil // a refusal overrides any earlier acceptance
@@ -346,7 +346,7 @@ func (s *Store) Refused(c Credential, code string) {
 		s.cursor = (s.cursor + 1) % slots
 	case wire.CodeBehind:
 		for _, i := range []slot{next, current} { // the newest first
-			if o := s.held[i]; o != nil && o.Generation > c.Generation {
+			if o := s.loaded[i]; o != nil && o.Generation > c.Generation {
 				s.cursor = i
 				return
 			}
@@ -359,7 +359,7 @@ func (s *Store) Refused(c Credential, code string) {
 func (s *Store) Newest(c Credential) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, o := range s.held {
+	for _, o := range s.loaded {
 		if o != nil && o.Generation > c.Generation {
 			return false
 		}
@@ -394,7 +394,7 @@ func (s *Store) Status() Status {
 		st.Revoked, st.RevokedAt = true, s.revoked.At
 	}
 	for i := range slots {
-		if c := s.held[(s.cursor+i)%slots]; c != nil {
+		if c := s.loaded[(s.cursor+i)%slots]; c != nil {
 			st.Generation = c.Generation
 			break
 		}

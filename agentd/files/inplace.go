@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxHeldBack is how much content a write in place receives before it changes the file. A lost connection therefore
+// maxBuffered is how much content a write in place receives before it changes the file. A lost connection therefore
 // cannot leave half of a smaller file.
-const maxHeldBack = 1 << 20
+const maxBuffered = 1 << 20
 
 // overwrite writes the body into the existing file, and then truncates the file.
 func (w *writeOp) overwrite(body io.Reader) error {
@@ -26,11 +26,11 @@ func (w *writeOp) overwrite(body io.Reader) error {
 	}
 	defer file.Close()
 	body = io.TeeReader(body, w.sum)
-	start, err := io.ReadAll(io.LimitReader(body, maxHeldBack))
+	start, err := io.ReadAll(io.LimitReader(body, maxBuffered))
 	if err != nil {
 		return err
 	}
-	if len(start) < maxHeldBack {
+	if len(start) < maxBuffered {
 		if err := w.verifySum(); err != nil {
 			return err
 		}

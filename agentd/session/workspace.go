@@ -20,9 +20,9 @@ func (m *Manager) WorkspaceOf(id string) (string, error) {
 // unless it is known to have ended.
 func (m *Manager) RunningIn() (map[string]int, error) { return m.countByWorkspace(false) }
 
-// HeldIn returns the number of sessions that still use a workspace: the running sessions, and the
+// CountUsing returns the number of sessions that still use a workspace: the running sessions, and the
 // ended sessions whose session host is still sending output.
-func (m *Manager) HeldIn(workspace string) (int, error) {
+func (m *Manager) CountUsing(workspace string) (int, error) {
 	n, err := m.countByWorkspace(true)
 	return n[workspace], err
 }

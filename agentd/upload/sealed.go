@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// keepAfter is how long an upload runs before its object is stored. A fast link thus causes no writes.
+// keepAfter is how long an upload runs before its object is stored. A fast connection thus causes no writes.
 const keepAfter = 2 * time.Second
 
 func (j *job) sealedPath() string { return filepath.Join(j.dir, shim.SealedFile) }

@@ -118,9 +118,9 @@ func (m *Manager) release(name string, h *workspaceLock) {
 	}
 }
 
-// Held returns the number of workspaces that are being created, prepared or removed. This work is
+// InUse returns the number of workspaces that are being created, prepared or removed. This work is
 // aborted if agentd exits.
-func (m *Manager) Held() int {
+func (m *Manager) InUse() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.locks)

@@ -11,7 +11,7 @@ import (
 )
 
 // OfferAgain returns what an order in a new room must say about the files that SendFiles has uploaded, or ErrMissing. It
-// uploads at most an index, because the links of a bucket end with their room.
+// uploads at most an index, because the URLs of a bucket end with their room.
 func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.Of(files.Key))
 	if err != nil {
@@ -26,7 +26,7 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 	if sha256Hex(data) != files.IndexSHA256 {
 		return nil, ErrWrongFiles
 	}
-	if link, err := room.Link(first); err != nil || link == files.Index {
+	if objectURL, err := room.ObjectURL(first); err != nil || objectURL == files.Index {
 		return &files, err
 	}
 	lines, _, err := first.Open(key, data)
@@ -35,12 +35,12 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 	}
 	var index []byte
 	for number, line := range slices.Collect(strings.Lines(string(lines))) {
-		link, err := room.Link(Object{slot, Files, number})
+		objectURL, err := room.ObjectURL(Object{slot, Files, number})
 		if err != nil {
 			return nil, err
 		}
 		mac, _, _ := strings.Cut(line, " ")
-		index = fmt.Appendf(index, "%s %s\n", mac, link)
+		index = fmt.Appendf(index, "%s %s\n", mac, objectURL)
 	}
 	return withIndex(ctx, room, route, files, key, index)
 }
@@ -53,7 +53,7 @@ func withIndex(ctx context.Context, room Reservation, route Route, files wire.Or
 	}
 	files.IndexSHA256 = sha256Hex(data)
 	place := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
-	if files.Index, err = room.Link(place); err != nil {
+	if files.Index, err = room.ObjectURL(place); err != nil {
 		return nil, err
 	}
 	grant, err := room.Grant(place.Slot, Index)

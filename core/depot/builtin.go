@@ -144,4 +144,4 @@ func (r *builtInRoom) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
 	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.room.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.until}}, nil
 }
 
-func (r *builtInRoom) Link(o Object) (string, error) { return PathObjects + o.Name(), nil }
+func (r *builtInRoom) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }

@@ -95,13 +95,13 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 	return data, err
 }
 
-func (s builtInShelf) Link(room Reservation, name string) (string, error) {
+func (s builtInShelf) ObjectURL(room Reservation, name string) (string, error) {
 	builtIn, is := room.(*builtInRoom)
 	if !is {
 		return "", ErrOtherDepot
 	}
 	path := s.id + "/" + name
-	query := url.Values{"token": {builtIn.room.token(LinkSlot(path)).Reveal()}}
+	query := url.Values{"token": {builtIn.room.token(ObjectSlot(path)).Reveal()}}
 	return PathShelves + path + "?" + query.Encode(), CheckShelfName(name)
 }
 

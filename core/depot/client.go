@@ -105,7 +105,7 @@ type Route struct {
 	ClockLag func() time.Duration
 }
 
-// Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no link.
+// Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no URL.
 type Client struct {
 	url, pin  string
 	transport *http.Transport

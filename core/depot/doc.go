@@ -15,7 +15,7 @@
 // The stream Output has bodies of the type Part, and Fetched has the pieces of an archive.
 //
 // The files of a batch are uploaded once, to a slot with a random secret, and are sealed for a key of their own. The
-// orders contain both. A machine gets them through links, which the stream Index lists.
+// orders contain both. A machine gets them through URLs, which the stream Index lists.
 //
 // What a team keeps for longer than an order lies on its Shelf, under names that the team chooses.
 //
@@ -38,7 +38,7 @@
 //  7. A machine accepts only the files that the order's signer sent. The other machines of the batch know the secret of
 //     the slot, so the HMAC does not suffice: the order has the hash of the index, which has the HMAC of each object.
 //     Knowing the key does not help to find other bytes with the same HMAC, because that needs a collision of SHA-256.
-//  8. An order with files expires well before its links and its grant.
+//  8. An order with files expires well before its URLs and its grant.
 //  9. A transfer ends after silence, and never because of its size. It counts as making progress only if it gets further
 //     than before, so a server that ignores ranges or forgets uploads cannot keep it going for ever.
 //

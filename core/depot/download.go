@@ -28,15 +28,15 @@ type arrival struct {
 	grown func()
 }
 
-// Follow returns the bytes behind a link (see Reservation.Link), which are not verified yet, or ErrMissing. Once bytes
+// Follow returns the bytes behind a URL (see Reservation.ObjectURL), which are not verified yet, or ErrMissing. Once bytes
 // have arrived, it continues after a lost connection.
-func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
-	return c.followWith(ctx, link, nil)
+func (c *Client) Follow(ctx context.Context, objectURL string) ([]byte, error) {
+	return c.followWith(ctx, objectURL, nil)
 }
 
-func (c *Client) followWith(ctx context.Context, link string, header http.Header) ([]byte, error) {
+func (c *Client) followWith(ctx context.Context, objectURL string, header http.Header) ([]byte, error) {
 	a := arrival{header: header}
-	attempt := func() error { return c.resume(ctx, link, &a) }
+	attempt := func() error { return c.resume(ctx, objectURL, &a) }
 	err := attempt()
 	if Progressed(err) {
 		err = persist(ctx, personPatience, attempt)
@@ -48,8 +48,8 @@ func (c *Client) followWith(ctx context.Context, link string, header http.Header
 }
 
 // resume makes one attempt to get the rest of an object.
-func (c *Client) resume(ctx context.Context, link string, a *arrival) error {
-	r := request{method: http.MethodGet, path: link, header: http.Header{}}
+func (c *Client) resume(ctx context.Context, objectURL string, a *arrival) error {
+	r := request{method: http.MethodGet, path: objectURL, header: http.Header{}}
 	maps.Copy(r.header, a.header)
 	if a.data.Len() > 0 {
 		r.header.Set("Range", fmt.Sprintf("bytes=%d-", a.data.Len()))

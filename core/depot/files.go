@@ -16,7 +16,7 @@ import (
 // The streams that carry files. The bodies of Files and of Fetched are consecutive pieces of a tar archive.
 const (
 	Files   = "files"   // from a person to the machines of a batch, in a slot of its own
-	Index   = "index"   // one object beside Files, with a line for each of its objects: the HMAC, a space, the link
+	Index   = "index"   // one object beside Files, with a line for each of its objects: the HMAC, a space, the URL
 	Fetched = "fetched" // from a machine, in the slot of its order
 )
 
@@ -55,18 +55,18 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 
 	var index []byte
 	err = inPieces(archive, files, func(number int, piece []byte, last bool) error {
-		link, data, err := s.send(ctx, Object{slot, Files, number}, piece, last)
-		index = fmt.Appendf(index, "%s %s\n", macHex(data), link)
+		objectURL, data, err := s.send(ctx, Object{slot, Files, number}, piece, last)
+		index = fmt.Appendf(index, "%s %s\n", macHex(data), objectURL)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	link, data, err := s.send(ctx, Object{slot, Index, 0}, index, true)
+	objectURL, data, err := s.send(ctx, Object{slot, Index, 0}, index, true)
 	if err != nil {
 		return nil, err
 	}
-	files.Index = link
+	files.Index = objectURL
 	files.IndexSHA256 = sha256Hex(data)
 	return files, s.await()
 }
@@ -99,12 +99,12 @@ type fileSender struct {
 	upload  chan error // the result of the upload that runs, or nil
 }
 
-// send starts the upload of an object once the previous one has succeeded. It returns the object's link and bytes.
-func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool) (link string, data []byte, err error) {
+// send starts the upload of an object once the previous one has succeeded. It returns the object's URL and bytes.
+func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool) (objectURL string, data []byte, err error) {
 	if data, err = o.Seal(s.readers, body, last); err != nil {
 		return "", nil, err
 	}
-	if link, err = s.room.Link(o); err != nil {
+	if objectURL, err = s.room.ObjectURL(o); err != nil {
 		return "", nil, err
 	}
 	if err := s.await(); err != nil {
@@ -115,7 +115,7 @@ func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool)
 		upload <- persist(ctx, personPatience, func() error { return s.writer.Put(ctx, o, data) })
 	}()
 	s.upload = upload
-	return link, data, nil
+	return objectURL, data, nil
 }
 
 // await returns the result of the upload that runs, if there is one.

@@ -12,7 +12,7 @@ import (
 )
 
 // KeptFiles describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
-// links in it end with a room. A description opens the archive, so it is a secret.
+// URLs in it end with a room. A description opens the archive, so it is a secret.
 type KeptFiles struct {
 	wire.OrderFiles
 	Prefix string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
@@ -43,7 +43,7 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 	return k, err
 }
 
-// Offer uploads an index with links to the archive, and returns what an order must say about it.
+// Offer uploads an index with URLs to the archive, and returns what an order must say about it.
 func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.Of(k.Key))
 	if err != nil {
@@ -51,11 +51,11 @@ func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, ro
 	}
 	var index []byte
 	for number, mac := range k.MACs {
-		link, err := shelf.Link(room, k.name(number))
+		objectURL, err := shelf.ObjectURL(room, k.name(number))
 		if err != nil {
 			return nil, err
 		}
-		index = fmt.Appendf(index, "%s %s\n", mac, link)
+		index = fmt.Appendf(index, "%s %s\n", mac, objectURL)
 	}
 	return withIndex(ctx, room, route, k.OrderFiles, key, index)
 }

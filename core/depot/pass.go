@@ -39,8 +39,8 @@ type Pass struct {
 // PassSlot returns what stands for the name of a slot in a team's pass.
 func PassSlot(team string) string { return "pass " + team }
 
-// LinkSlot returns the same for the link of one object. The path is a ShelfID, a slash and the name.
-func LinkSlot(path string) string { return "link " + path }
+// ObjectSlot returns the same for the URL of one object. The path is a ShelfID, a slash and the name.
+func ObjectSlot(path string) string { return "link " + path }
 
 // PassFor is called by the depot. It returns the token of a pass.
 func (r Room) PassFor(team string) secret.Text { return r.token(PassSlot(team)) }

@@ -9,8 +9,8 @@ import (
 
 // Ask sends a presigned request without a body to a bucket. It returns the header and the first MaxObject bytes of the
 // answer, or ErrMissing.
-func (c *Client) Ask(ctx context.Context, method, link string) (header http.Header, body []byte, err error) {
-	err = c.exchange(ctx, request{method: method, path: link}, func(response *http.Response) (err error) {
+func (c *Client) Ask(ctx context.Context, method, objectURL string) (header http.Header, body []byte, err error) {
+	err = c.exchange(ctx, request{method: method, path: objectURL}, func(response *http.Response) (err error) {
 		header = response.Header
 		body, err = io.ReadAll(io.LimitReader(response.Body, MaxObject))
 		return err
@@ -23,9 +23,9 @@ func (c *Client) Ask(ctx context.Context, method, link string) (header http.Head
 
 // Store sends an object to a presigned URL of a bucket, and returns the header of the answer. It repeats an attempt that
 // fails, with the patience that the files of a batch get.
-func (c *Client) Store(ctx context.Context, link string, header http.Header, data []byte) (answer http.Header, err error) {
+func (c *Client) Store(ctx context.Context, objectURL string, header http.Header, data []byte) (answer http.Header, err error) {
 	w := &Writer{client: c, silence: uploadSilentFor}
-	r := request{method: http.MethodPut, path: link, header: header, body: [][]byte{data}}
+	r := request{method: http.MethodPut, path: objectURL, header: header, body: [][]byte{data}}
 	var final error
 	err = persist(ctx, personPatience, func() (err error) {
 		answer, err = w.sendWhole(ctx, r)

@@ -35,7 +35,7 @@ func (w *Writer) putPresigned(ctx context.Context, o Object, data []byte) error 
 	if end > len(signatures) {
 		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used all of its room"}
 	}
-	link := puts.Path + o.Name() + "?" + puts.Query + "&" + SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
-	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: link, body: [][]byte{data}})
+	objectURL := puts.Path + o.Name() + "?" + puts.Query + "&" + SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
+	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: objectURL, body: [][]byte{data}})
 	return err
 }

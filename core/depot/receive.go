@@ -50,9 +50,9 @@ func (c *Client) ReceiveFiles(ctx context.Context, files *wire.OrderFiles, dir s
 	}
 	var macs []string
 	for line := range strings.Lines(string(lines)) {
-		mac, link, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		mac, objectURL, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		o := Object{slot, Files, len(macs)}
-		if err := r.get(ctx, o, link, func(data []byte) bool { return macHex(data) == mac && o.Authentic(data) }); err != nil {
+		if err := r.get(ctx, o, objectURL, func(data []byte) bool { return macHex(data) == mac && o.Authentic(data) }); err != nil {
 			return nil, err
 		}
 		macs = append(macs, mac)
@@ -79,7 +79,7 @@ func (r *receiver) path(o Object) string {
 }
 
 // get completes the file of an object, and leaves its bytes in r.current.
-func (r *receiver) get(ctx context.Context, o Object, link string, valid func([]byte) bool) error {
+func (r *receiver) get(ctx context.Context, o Object, objectURL string, valid func([]byte) bool) error {
 	file, err := os.OpenFile(r.path(o), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (r *receiver) get(ctx context.Context, o Object, link string, valid func([]
 				return err
 			}
 		}
-		if err := persist(ctx, machinePatience, func() error { return r.attempt(ctx, link) }); err != nil {
+		if err := persist(ctx, machinePatience, func() error { return r.attempt(ctx, objectURL) }); err != nil {
 			return err
 		}
 	}
@@ -113,8 +113,8 @@ func (r *receiver) get(ctx context.Context, o Object, link string, valid func([]
 	return nil
 }
 
-func (r *receiver) attempt(ctx context.Context, link string) error {
-	err := r.client.resume(ctx, link, &r.current)
+func (r *receiver) attempt(ctx context.Context, objectURL string) error {
+	err := r.client.resume(ctx, objectURL, &r.current)
 	if passing(err) && !Progressed(err) {
 		r.report(stuckBy(err))
 	}

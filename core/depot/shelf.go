@@ -16,7 +16,7 @@ import (
 // use.
 //
 // The shelf adds no protection to the content: callers sign and seal it, and believe neither a name nor a listing.
-// If the built-in depot keeps the team's directory, reading needs a Pass or a link.
+// If the built-in depot keeps the team's directory, reading needs a Pass or a URL.
 // Otherwise, everybody who knows the team's identity can list and read the shelf. Writing needs a room from a key that
 // counts in the team's list or is in the depot's file of signers. A key without all rights deletes only what it has put.
 // In a bucket, the credentials alone decide.
@@ -30,8 +30,8 @@ type Shelf interface {
 	Put(ctx context.Context, room Reservation, name string, data []byte, until time.Time) error
 	// Delete removes an object. A missing name is no error.
 	Delete(ctx context.Context, room Reservation, name string) error
-	// Link is like Reservation.Link. The link works at least until the room ends.
-	Link(room Reservation, name string) (string, error)
+	// ObjectURL is like Reservation.ObjectURL. The URL works at least until the room ends.
+	ObjectURL(room Reservation, name string) (string, error)
 }
 
 // These begin the names of the records of batches, and of the objects of releases. The name of a release follows.

@@ -12,7 +12,7 @@ import (
 // silentFor is how long a request goes on while its connection carries nothing. No request has a deadline for its size.
 const silentFor = 30 * time.Second
 
-// watchedConn records when it has last carried a byte. It is below TLS, because a slow link needs long for a record.
+// watchedConn records when it has last carried a byte. It is below TLS, because a slow connection needs long for a record.
 type watchedConn struct {
 	net.Conn
 	opened time.Time

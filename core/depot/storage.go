@@ -34,12 +34,12 @@ type Need struct {
 
 // Reservation is room in a depot. Its methods do not use the network.
 type Reservation interface {
-	// Until returns when the grants and links end. That can be earlier than Need.Until.
+	// Until returns when the grants and URLs end. That can be earlier than Need.Until.
 	Until() time.Time
 	// Grant returns the right to write to a slot. The right may be limited to the named streams.
 	Grant(slot Slot, streams ...string) (wire.DepotGrant, error)
-	// Link returns the path and query with which everybody can get an object from the URL of the grants.
-	Link(Object) (string, error)
+	// ObjectURL returns the path and query with which everybody can get an object from the URL of the grants.
+	ObjectURL(Object) (string, error)
 }
 
 // ReserveWithin is how long Reserve waits for each answer of the depot.

@@ -158,7 +158,7 @@ func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
 		}
 	}
 	if op.trial {
-		op.inst.SetHeld(ctx, "")
+		op.inst.SetSkipped(ctx, "")
 	}
 	if op.former != "" {
 		op.inst.Prune(ctx)

@@ -105,10 +105,10 @@ func (op *installer) startTrial(ctx context.Context, s *register.Service, rename
 	}
 	// Exclude the new version from automatic updates, in case it fails. The exclusion is removed once that
 	// version completes a check.
-	inst.SetHeld(ctx, op.version)
+	inst.SetSkipped(ctx, op.version)
 	err = inst.Try(ctx, op.version, inst.RequireIdle)
 	if steps.HasCode(err, wire.CodeDeferred) {
-		inst.SetHeld(ctx, inst.Found.Held)
+		inst.SetSkipped(ctx, inst.Found.Skipped)
 		return op.keepFormer(fault.Of(err)), nil
 	}
 	return "", err

@@ -92,11 +92,11 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the plane does not answer the machine's checks")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
-	case m.inst.Found.Held == steps.Unreadable:
+	case m.inst.Found.Skipped == steps.Unreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read a version from %s, the file that says which version automatic updates must skip",
-			path.Join(m.inst.Dirs.Data, place.HeldFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
+			path.Join(m.inst.Dirs.Data, place.SkippedVersionFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
 	}
-	if err := refuseHeld(ctx, m.inst, l.Machine, art); err != nil {
+	if err := refuseSkipped(ctx, m.inst, l.Machine, art); err != nil {
 		return doc, err
 	}
 	if art, err = e.withSamePlugins(ctx, m.inst); err != nil {
@@ -109,13 +109,13 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	return doc, m.recordVersion(ctx, art.ID)
 }
 
-// refuseHeld returns an error if the stock version has failed or was rolled back on the machine, with whichever plugins.
-func refuseHeld(ctx context.Context, inst *steps.Installation, machine string, stock *artifact.Artifact) error {
-	if inst.Found.Held == "" {
+// refuseSkipped returns an error if the stock version has failed or was rolled back on the machine, with whichever plugins.
+func refuseSkipped(ctx context.Context, inst *steps.Installation, machine string, stock *artifact.Artifact) error {
+	if inst.Found.Skipped == "" {
 		return nil
 	}
-	held, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.Found.Held))
-	if err != nil || inst.Found.Held != stock.ID && held.Version != stock.Manifest.Version {
+	skipped, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.Found.Skipped))
+	if err != nil || inst.Found.Skipped != stock.ID && skipped.Version != stock.Manifest.Version {
 		return err
 	}
 	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).

@@ -23,8 +23,8 @@ const longestBase = 40
 // lock on the file runLock in this directory. If the file is not locked, the host process
 // has died.
 type runDir struct {
-	path string
-	held *os.File
+	path     string
+	openFile *os.File
 }
 
 const runLock = "host"
@@ -55,7 +55,7 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 		rmtree.Remove(path)
 		return nil, fmt.Errorf("cannot lock %s: %w", path, err)
 	}
-	return &runDir{path: path, held: f}, nil
+	return &runDir{path: path, openFile: f}, nil
 }
 
 func (c *Catalog) makeRunDir() (string, error) {
@@ -73,7 +73,7 @@ func (c *Catalog) makeRunDir() (string, error) {
 }
 
 func (d *runDir) remove() error {
-	return errors.Join(rmtree.Remove(d.path), d.held.Close())
+	return errors.Join(rmtree.Remove(d.path), d.openFile.Close())
 }
 
 // FitsRunBase reports whether a path is short enough for Catalog.RunBase.

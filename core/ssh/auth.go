@@ -74,7 +74,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	defer a.mu.Unlock()
 	a.files = map[string]keyFile{}
 	defer clear(a.files) // do not keep the key files in memory for the life of the connection
-	held, err := a.held()
+	agentKeys, err := a.agentKeys()
 	if err != nil {
 		a.agentErr = err
 		a.notef("cannot list the keys in the ssh-agent: %v", err)
@@ -90,7 +90,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	}
 	addFiles := func() {
 		for _, f := range a.config.IdentityFiles {
-			if s := a.file(f, held); s != nil {
+			if s := a.file(f, agentKeys); s != nil {
 				files[string(s.PublicKey().Marshal())] = f
 				add(s)
 			}
@@ -101,14 +101,14 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	} else {
 		for _, f := range a.config.IdentityFiles {
 			if pub := a.readPublic(f); pub != nil {
-				if s := pick(held, pub); s != nil {
+				if s := pick(agentKeys, pub); s != nil {
 					add(s)
 				}
 			}
 		}
 	}
 	if !a.config.IdentitiesOnly {
-		for _, s := range held {
+		for _, s := range agentKeys {
 			add(s)
 		}
 	}
@@ -144,7 +144,7 @@ func (a *auth) acceptable(keys []ssh.Signer) []ssh.Signer {
 	return out
 }
 
-func (a *auth) held() ([]ssh.Signer, error) {
+func (a *auth) agentKeys() ([]ssh.Signer, error) {
 	if a.config.IdentityAgent == "" {
 		return nil, nil
 	}
@@ -247,10 +247,10 @@ const maxKeyFile = 1 << 20
 
 // file returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
 // file itself. A file that contains only a public key works if the ssh-agent holds the private key.
-func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
+func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 	pub := a.readPublic(path)
 	if pub != nil {
-		if s := pick(held, pub); s != nil {
+		if s := pick(agentKeys, pub); s != nil {
 			return s
 		}
 	}
@@ -283,7 +283,7 @@ func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
 		return s
 	case errors.As(err, &needs):
 		if needs.PublicKey != nil {
-			if s := pick(held, needs.PublicKey); s != nil {
+			if s := pick(agentKeys, needs.PublicKey); s != nil {
 				return s
 			}
 		}
@@ -321,8 +321,8 @@ func parsePublic(b []byte) ssh.PublicKey {
 	return pub
 }
 
-func pick(held []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
-	for _, s := range held {
+func pick(agentKeys []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
+	for _, s := range agentKeys {
 		if bytes.Equal(s.PublicKey().Marshal(), pub.Marshal()) {
 			return s
 		}

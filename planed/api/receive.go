@@ -180,11 +180,11 @@ const (
 // stays small on a fast enough link, and grows if somebody sends all but the last byte at once and then
 // waits.
 type bodies struct {
-	most int
-	now  func() time.Time
-	mu   sync.Mutex
-	held int
-	open map[*incoming]struct{}
+	most     int
+	now      func() time.Time
+	mu       sync.Mutex
+	buffered int
+	open     map[*incoming]struct{}
 }
 
 // incoming tracks a request body that is still being received.
@@ -219,9 +219,9 @@ func (b *bodies) grew(in *incoming, n, size int) {
 	}
 	in.lag = max(0, in.lagAt(now)-time.Duration(n)*time.Second/pace)
 	in.at = now
-	b.held += size - in.size
+	b.buffered += size - in.size
 	in.size = size
-	if b.held > b.most {
+	if b.buffered > b.most {
 		b.relieve(now)
 	}
 }
@@ -235,7 +235,7 @@ func (b *bodies) relieve(now time.Time) {
 	}
 	slices.SortFunc(all, func(x, y *incoming) int { return cmp.Compare(y.lagAt(now), x.lagAt(now)) })
 	for _, in := range all {
-		if b.held <= b.most-b.most/16 {
+		if b.buffered <= b.most-b.most/16 {
 			return
 		}
 		in.givenUp = true
@@ -246,7 +246,7 @@ func (b *bodies) relieve(now time.Time) {
 }
 
 func (b *bodies) remove(in *incoming) {
-	b.held -= in.size
+	b.buffered -= in.size
 	delete(b.open, in)
 }
 

@@ -155,10 +155,10 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 			honest.arrive(400)
 			time.Sleep(250 * time.Millisecond)
 			w.api.bodies.mu.Lock()
-			held := w.api.bodies.held
+			buffered := w.api.bodies.buffered
 			w.api.bodies.mu.Unlock()
-			if held > w.api.bodies.most {
-				t.Fatalf("%d bytes are held", held)
+			if buffered > w.api.bodies.most {
+				t.Fatalf("%d bytes are held", buffered)
 			}
 		}
 		close(honest.pieces)

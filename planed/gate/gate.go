@@ -121,8 +121,8 @@ type accepted struct {
 type Gate struct {
 	primary, secondary string // paths
 
-	mu   sync.Mutex
-	held Files
+	mu     sync.Mutex
+	loaded Files
 
 	now atomic.Pointer[accepted]
 	// Refused counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
@@ -175,13 +175,13 @@ func (f Files) Holdings() (primary rotation.Holding, secondary *rotation.Holding
 func (g *Gate) Hold(f Files) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.held = f
+	g.loaded = f
 }
 
 func (g *Gate) tokens() []*token {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.DeleteFunc([]*token{g.held.primary, g.held.secondary}, func(t *token) bool { return t == nil })
+	return slices.DeleteFunc([]*token{g.loaded.primary, g.loaded.secondary}, func(t *token) bool { return t == nil })
 }
 
 func (g *Gate) token(version int64) *token {
@@ -354,7 +354,7 @@ func (g *Gate) Erase(keep int64) error {
 func (g *Gate) Only(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	h := g.held
+	h := g.loaded
 	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.untidy
 }
 

@@ -83,7 +83,7 @@ func (f Files) ahead(s rotation.State) bool {
 func (g *Gate) files() Files {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.held
+	return g.loaded
 }
 
 // Load implements rotation.Material. If the files are outdated, it returns the plane's current tokens
@@ -102,13 +102,13 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	if err != nil {
 		return primary, nil, nil, err
 	}
-	use, held := found, g.files()
+	use, loaded := found, g.files()
 	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
 	// Decide whether a person edited the token files. Normally, any difference from the tokens in memory means an
 	// edit. If this replica could not update its files (held.untidy), a difference is expected, so the files count as
 	// edited only if they contain just the newest token.
 	newest := found.secondary == nil && found.primary.version == max(s.Version, s.Second)
-	edited := held.primary != nil && !found.same(held) && (!held.untidy || newest)
+	edited := loaded.primary != nil && !found.same(loaded) && (!loaded.untidy || newest)
 	switch current, ok := arrange(s, pool); {
 	case !ok: // the pool is incomplete after a restore or a migration, so use the local files
 	case found.primary.version > s.High:

@@ -75,11 +75,11 @@ func (r *Row) There() bool {
 // reverted or cloned disk from reviving an old key.
 var ErrSuperseded = errors.New("this key was replaced by a newer one")
 
-// Certify judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "held" is
+// Certify judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "presentedKey" is
 // the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
 // caller must have checked that the machine holds the key to certify. If the request is accepted, Certify records the
 // use of the secret, like Use, and stores the key if it is new. If the request is refused, nothing changes.
-func (r *Row) Certify(bearer, held, key secret.Digest) (s Standing, changed bool, err error) {
+func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Standing, changed bool, err error) {
 	s = r.judge(bearer)
 	if s != Current && s != Next {
 		return s, false, nil
@@ -90,7 +90,7 @@ func (r *Row) Certify(bearer, held, key secret.Digest) (s Standing, changed bool
 	case 2:
 		return s, false, ErrSuperseded
 	default:
-		h := r.JudgeKey(held)
+		h := r.JudgeKey(presentedKey)
 		switch {
 		case k.Mtls && (h == Current || h == Next):
 		case !k.Mtls && k.Toward == MutualTLS:

@@ -76,13 +76,13 @@ type Versions struct {
 	Trust int64 `json:"trust,omitempty"`
 }
 
-// maxHeld is the highest URL or trust-root version that a machine may report.
-const maxHeld = 1<<31 - 1
+// maxReportedVersion is the highest URL or trust-root version that a machine may report.
+const maxReportedVersion = 1<<31 - 1
 
 // versionsOf extracts the URL and trust-root versions from the version map in a check.
 func versionsOf(have map[string]int64) Versions {
 	bound := func(v int64) int64 {
-		if v < 0 || v > maxHeld {
+		if v < 0 || v > maxReportedVersion {
 			return 0
 		}
 		return v

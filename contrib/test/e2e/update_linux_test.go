@@ -455,7 +455,7 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	w.env = append(slices.Clone(clean), "FLEET_ARTIFACT_DIR="+newer.dir)
 	reconnect()
 	w.must("fleet", "exec", "box", "--", "true")
-	await(wire.UpdateHeld)
+	await(wire.UpdateExcluded)
 	w.runs("box", "8.3.0")
 	w.must("fleet", "update", "box")
 	w.runs("box", "8.4.0")

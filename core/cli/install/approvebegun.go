@@ -25,7 +25,7 @@ func (w waitingCopies) markBegun(begun map[string]operator.Approval) {
 		one.begun = &approval
 		key := serialKey(one.Serial)
 		if holder := w.used[key]; w.claims[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
-			one.held = ""
+			one.obstacle = ""
 		}
 	}
 }

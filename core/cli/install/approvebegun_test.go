@@ -9,15 +9,15 @@ import (
 
 func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 	for _, test := range []struct {
-		holder string
-		claims int
-		held   bool
+		holder   string
+		claims   int
+		obstacle bool
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
-		one := imageCopy{Request: join.Request{Serial: "SN-1"}, held: "held"}
+		one := imageCopy{Request: join.Request{Serial: "SN-1"}, obstacle: "held"}
 		w := waitingCopies{copies: []imageCopy{one}, used: map[string]string{"SN-1": test.holder}, claims: map[string]int{"SN-1": test.claims}}
 		w.markBegun(map[string]operator.Approval{one.Code().Short: {Name: "kiosk-1"}})
-		if got := w.copies[0]; got.begun == nil || (got.held != "") != test.held {
-			t.Errorf("%+v: the hold is %q", test, got.held)
+		if got := w.copies[0]; got.begun == nil || (got.obstacle != "") != test.obstacle {
+			t.Errorf("%+v: the hold is %q", test, got.obstacle)
 		}
 	}
 }

@@ -52,7 +52,7 @@ const schemaApprovals = "fleet.approvals/v1"
 type approvalsDoc struct {
 	Schema   string            `json:"schema"`
 	Admitted []approvalDoc     `json:"admitted"`
-	Held     []copyDoc         `json:"held"`
+	Blocked  []copyDoc         `json:"held"`
 	Absent   []string          `json:"absent"`          // the serial numbers in the file that neither wait nor were admitted earlier
 	Error    *wire.ErrorDetail `json:"error,omitempty"` // why the exit code is not 0
 }
@@ -88,7 +88,7 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *env.Env, c *com
 		return err
 	}
 	a := &approval{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
-		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Held: []copyDoc{}, Absent: []string{}}}
+		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Blocked: []copyDoc{}, Absent: []string{}}}
 	waiting, err := findCopies(ctx, a.plane)
 	a.found = waiting
 	switch {
@@ -124,8 +124,8 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 			WithHint("give it a new image, or put a file from fleet admit on its boot partition")
 	case name == "" || checkNaming(name, nil) != nil:
 		return fault.Usagef("--name is required, because the machine's serial number cannot be a name")
-	case one.held != "" && one.Serial != "":
-		a.plane.Call.Notef("warning: %s; take the code only from the machine's own screen or log", one.held)
+	case one.obstacle != "" && one.Serial != "":
+		a.plane.Call.Notef("warning: %s; take the code only from the machine's own screen or log", one.obstacle)
 	}
 	return a.choose(ctx, one, name, nil)
 }
@@ -141,21 +141,21 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 			a.doc.Absent = append(a.doc.Absent, d.serial)
 		}
 		for _, one := range bySerial[key] {
-			if one.held == "" {
+			if one.obstacle == "" {
 				err := a.choose(ctx, one, d.name, d.labels)
 				if err == nil {
 					continue
 				}
 				switch {
 				case fault.CodeOf(err) == operator.CodeNameTaken:
-					one.held = "another machine is named " + d.name
+					one.obstacle = "another machine is named " + d.name
 				case one.isStuck(err):
-					one.held = fault.Of(err).Msg
+					one.obstacle = fault.Of(err).Msg
 				default:
 					return fmt.Errorf("line %d: %w", d.line, err)
 				}
 			}
-			a.doc.Held = append(a.doc.Held, one.doc())
+			a.doc.Blocked = append(a.doc.Blocked, one.doc())
 		}
 		delete(bySerial, key)
 	}
@@ -232,8 +232,8 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 	for _, one := range a.choices {
 		id, failure := one.takePlace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
 		if a.from != "" && one.isStuck(failure) {
-			one.held = fault.Of(failure).Msg
-			a.doc.Held = append(a.doc.Held, one.doc())
+			one.obstacle = fault.Of(failure).Msg
+			a.doc.Blocked = append(a.doc.Blocked, one.doc())
 			continue
 		}
 		if failure != nil {
@@ -352,8 +352,8 @@ func (a *approval) report(failure error) error {
 		}
 		c.Stdout.Printf("%s  %s  %s  %s\n", did.Machine, did.Name, cmp.Or(did.Serial, "-"), state)
 	}
-	for _, held := range a.doc.Held {
-		c.Notef("%s  %s  held: %s", held.Code, held.Serial, held.Held)
+	for _, obstacle := range a.doc.Blocked {
+		c.Notef("%s  %s  held: %s", obstacle.Code, obstacle.Serial, obstacle.Blocked)
 	}
 	if len(a.doc.Absent) > 0 {
 		c.Notef("not waiting now: %s", view.Names(a.doc.Absent))
@@ -379,9 +379,9 @@ func (a *approval) printJSON(err error) error {
 
 func (a *approval) leftOver() error {
 	switch {
-	case len(a.doc.Held) > 0:
-		return fault.New(fault.Refused, "held", "%s held", view.Count(len(a.doc.Held), "request is", "requests are")).
-			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Held), "\n"), "flash these machines with a current image"))
+	case len(a.doc.Blocked) > 0:
+		return fault.New(fault.Refused, "held", "%s held", view.Count(len(a.doc.Blocked), "request is", "requests are")).
+			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "no machine of the file waits now").WithHint("when the machines are on, run the command again")
 	}

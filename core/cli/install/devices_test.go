@@ -109,8 +109,8 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 		t.Fatalf("got %d unknown requests, and %+v", unknown, w.copies)
 	}
 	for _, one := range w.copies {
-		if one.held != want[one.Serial] {
-			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.held)
+		if one.obstacle != want[one.Serial] {
+			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.obstacle)
 		}
 	}
 }

@@ -36,11 +36,11 @@ func serialKey(serial string) string {
 // imageCopy is a copy of a disk image that waits for approval.
 type imageCopy struct {
 	join.Request
-	sealed  []byte
-	begun   *operator.Approval // set if an approval was interrupted
-	image   string
-	retired bool
-	held    string // why its serial number does not approve it, or ""
+	sealed   []byte
+	begun    *operator.Approval // set if an approval was interrupted
+	image    string
+	retired  bool
+	obstacle string // why its serial number does not approve it, or ""
 }
 
 // waitingCopies is what waits at the plane, and what the team has admitted before.
@@ -114,13 +114,13 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 		one := &w.copies[i]
 		switch key := serialKey(one.Serial); {
 		case one.retired:
-			one.held = "its image is retired"
+			one.obstacle = "its image is retired"
 		case one.Serial == "":
-			one.held = "it has no serial number"
+			one.obstacle = "it has no serial number"
 		case w.claims[key] > 1:
-			one.held = fmt.Sprintf("%d machines claim this number", w.claims[key])
+			one.obstacle = fmt.Sprintf("%d machines claim this number", w.claims[key])
 		case w.used[key] != "":
-			one.held = w.used[key] + " has this number"
+			one.obstacle = w.used[key] + " has this number"
 		}
 	}
 	slices.SortFunc(w.copies, func(a, b imageCopy) int {
@@ -138,15 +138,15 @@ type waitingDoc struct {
 }
 
 type copyDoc struct {
-	Code   string `json:"code"`
-	Serial string `json:"serial"`
-	Model  string `json:"model"`
-	Image  string `json:"image"`
-	Held   string `json:"held,omitempty"`
+	Code    string `json:"code"`
+	Serial  string `json:"serial"`
+	Model   string `json:"model"`
+	Image   string `json:"image"`
+	Blocked string `json:"held,omitempty"`
 }
 
 func (one imageCopy) doc() copyDoc {
-	return copyDoc{one.Code().Reveal(), one.Serial, one.Model, one.image, one.held}
+	return copyDoc{one.Code().Reveal(), one.Serial, one.Model, one.image, one.obstacle}
 }
 
 func (w waitingCopies) show(c *command.Call) error {
@@ -157,8 +157,8 @@ func (w waitingCopies) show(c *command.Call) error {
 		if one.begun != nil {
 			state.Text = "interrupted; approve it again"
 		}
-		if one.held != "" {
-			state = screen.Cell{Text: "held: " + one.held, Shade: screen.Bad}
+		if one.obstacle != "" {
+			state = screen.Cell{Text: "held: " + one.obstacle, Shade: screen.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
 		grid.Add(append(screen.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)

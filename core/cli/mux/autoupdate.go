@@ -94,7 +94,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			up.State = wire.UpdateDeferred
 			m.Say(up, "")
 		case code == "held":
-			up.State = wire.UpdateHeld
+			up.State = wire.UpdateExcluded
 			m.Say(up, "")
 			return
 		case code == artifact.CodePluginKept:

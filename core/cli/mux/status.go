@@ -62,7 +62,7 @@ func updateWords(u wire.MuxUpdate) string {
 		wire.UpdateDeferred:  "the update from %s to %s is deferred",
 		wire.UpdateRunning:   "is being updated from %s%.0s",
 		wire.UpdateDone:      "was updated from %s to %s",
-		wire.UpdateHeld:      "runs %s; the update to %s failed or was rolled back; use fleet update or fleet install to retry it",
+		wire.UpdateExcluded:  "runs %s; the update to %s failed or was rolled back; use fleet update or fleet install to retry it",
 		wire.UpdateSkipped:   "is not updated from %s to %s automatically",
 		wire.UpdateFailed:    "cannot be updated from %s to %s",
 	}[u.State]

@@ -297,8 +297,8 @@ func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
 		return err
 	}
 	words := "waiting for " + r.Waiting
-	if held := blockingStragglers(r.Stragglers); len(held) > 0 {
-		words = "waiting for stragglers: " + stragglerNames(held)
+	if blocking := blockingStragglers(r.Stragglers); len(blocking) > 0 {
+		words = "waiting for stragglers: " + stragglerNames(blocking)
 	}
 	if r.Problem != "" {
 		words = r.Problem

@@ -85,13 +85,13 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 }
 
 // blockingStragglers returns the stragglers that block the rotation: all except those skipped with --leave.
-func blockingStragglers(all []wire.RotationStraggler) (held []wire.RotationStraggler) {
+func blockingStragglers(all []wire.RotationStraggler) (blocking []wire.RotationStraggler) {
 	for _, s := range all {
 		if !s.Left {
-			held = append(held, s)
+			blocking = append(blocking, s)
 		}
 	}
-	return held
+	return blocking
 }
 
 const maxNames = 10

@@ -13,7 +13,7 @@ import (
 // The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
 // have too many dialects to list their queries, so replay keeps only the strings that knownString accepts.
 type replay struct {
-	held      []byte   // the incomplete escape sequence read so far, if any
+	partial   []byte   // the incomplete escape sequence read so far, if any
 	reporting []string // the entries of reportingModes that the replayed output has enabled
 }
 
@@ -47,35 +47,35 @@ func (r *replay) end() (out []byte) {
 	for _, mode := range r.reporting {
 		out = append(out, "\x1b[?"+mode+"h"...)
 	}
-	return append(out, r.held...)
+	return append(out, r.partial...)
 }
 
 // add reads one byte, and appends plain text and complete sequences to out. It drops queries.
 func (r *replay) add(out []byte, b byte) []byte {
-	inString := len(r.held) >= 2 && strings.IndexByte("]P_^X", r.held[1]) >= 0
+	inString := len(r.partial) >= 2 && strings.IndexByte("]P_^X", r.partial[1]) >= 0
 	switch {
 	case b == enquiry:
 	case b == escape, b == cancelByte, b == substitute, b == bell && inString:
-		if inString && len(r.held) < maxSequence && knownString(string(r.held[1:])) {
-			out = append(append(out, r.held...), bell)
+		if inString && len(r.partial) < maxSequence && knownString(string(r.partial[1:])) {
+			out = append(append(out, r.partial...), bell)
 		}
-		if r.held = r.held[:0]; b == escape {
-			r.held = append(r.held, b)
+		if r.partial = r.partial[:0]; b == escape {
+			r.partial = append(r.partial, b)
 		}
-	case len(r.held) == 0, b < ' ' && !inString: // terminals execute control characters even inside an escape sequence
+	case len(r.partial) == 0, b < ' ' && !inString: // terminals execute control characters even inside an escape sequence
 		out = append(out, b)
 	default:
-		if len(r.held) < maxSequence {
-			r.held = append(r.held, b)
+		if len(r.partial) < maxSequence {
+			r.partial = append(r.partial, b)
 		}
-		introducer := len(r.held) == 2 && strings.IndexByte("[]P_^X", b) >= 0
-		if inString || introducer || b < '0' || r.held[1] == '[' && b < '@' {
+		introducer := len(r.partial) == 2 && strings.IndexByte("[]P_^X", b) >= 0
+		if inString || introducer || b < '0' || r.partial[1] == '[' && b < '@' {
 			break
 		}
-		if len(r.held) < maxSequence && b <= '~' {
-			out = append(out, r.sequence(r.held)...)
+		if len(r.partial) < maxSequence && b <= '~' {
+			out = append(out, r.sequence(r.partial)...)
 		}
-		r.held = r.held[:0]
+		r.partial = r.partial[:0]
 	}
 	return out
 }

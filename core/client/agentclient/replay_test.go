@@ -48,7 +48,7 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(t *testing.T, old []byte) {
 		var first, second replay
 		once := first.filter(old)
-		if twice := second.filter(once); !bytes.Equal(once, twice) || len(first.held) > maxSequence {
+		if twice := second.filter(once); !bytes.Equal(once, twice) || len(first.partial) > maxSequence {
 			t.Errorf("%q became %q and then %q", old, once, twice)
 		}
 	})

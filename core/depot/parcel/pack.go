@@ -42,8 +42,8 @@ const (
 
 // Packer writes one archive.
 type Packer struct {
-	// Links makes the archive contain the symbolic links below a directory. Otherwise they are skipped.
-	Links bool
+	// Symlinks makes the archive contain the symbolic links below a directory. Otherwise they are skipped.
+	Symlinks bool
 	// Failed, if set, is told of each file that cannot be packed. The archive records the failure, and packing goes on.
 	// Without it, Add returns the failure.
 	Failed func(error)
@@ -146,7 +146,7 @@ func (p *Packer) add(path, name string, info fs.FileInfo) error {
 		return p.addDirectory(path, header)
 	case info.Mode().IsRegular():
 		return p.addFile(path, header)
-	case info.Mode().Type() == fs.ModeSymlink && p.Links:
+	case info.Mode().Type() == fs.ModeSymlink && p.Symlinks:
 		target, err := os.Readlink(path)
 		if err != nil {
 			return p.Fail(err)

@@ -22,7 +22,7 @@ func must(t testing.TB, err error) {
 func packed(t *testing.T, path string) []byte {
 	var archive bytes.Buffer
 	packer := NewPacker(&archive)
-	packer.Links = true
+	packer.Symlinks = true
 	must(t, errors.Join(packer.Add(path), packer.Close()))
 	return archive.Bytes()
 }

@@ -29,12 +29,12 @@ func (r *reservation) life() time.Duration {
 	return min(time.Until(r.until)+2*time.Second, longestLife)
 }
 
-func (r *reservation) Link(o depot.Object) (string, error) {
-	link, err := r.bucket.presign(o, r.life())
+func (r *reservation) ObjectURL(o depot.Object) (string, error) {
+	objectURL, err := r.bucket.presign(o, r.life())
 	if err != nil {
 		return "", err
 	}
-	return link.RequestURI(), nil
+	return objectURL.RequestURI(), nil
 }
 
 func (r *reservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
@@ -111,11 +111,11 @@ func (r *reservation) signPuts(slot depot.Slot, streams []string) (*wire.DepotPu
 	for _, stream := range streams {
 		for number := range depot.PutsOf(stream) {
 			o := depot.Object{Slot: slot, Stream: stream, Number: number}
-			link, err := b.signer.PresignedPutObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life)
+			objectURL, err := b.signer.PresignedPutObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life)
 			if err != nil {
 				return nil, fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
 			}
-			query := link.Query()
+			query := objectURL.Query()
 			signature, _ := hex.DecodeString(query.Get(depot.SignatureParameter))
 			query.Del(depot.SignatureParameter)
 			shared := query.Encode()

@@ -82,22 +82,22 @@ func (b *Bucket) prefix() string {
 }
 
 func (b *Bucket) presign(o depot.Object, life time.Duration) (*url.URL, error) {
-	link, err := b.signer.PresignedGetObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life, nil)
+	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life, nil)
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
 	}
-	return link, nil
+	return objectURL, nil
 }
 
 // Get implements depot.Storage.
 func (b *Bucket) Get(ctx context.Context, o depot.Object) ([]byte, error) {
-	link, err := b.presign(o, time.Hour)
+	objectURL, err := b.presign(o, time.Hour)
 	if err != nil {
 		return nil, err
 	}
 	var data []byte
 	err = Retry(ctx, func() (err error) {
-		data, err = b.Follow(ctx, link.RequestURI())
+		data, err = b.Follow(ctx, objectURL.RequestURI())
 		return err
 	})
 	return data, err

@@ -49,24 +49,24 @@ func (b *Bucket) kept() string {
 	return b.place.Prefix + "-kept/"
 }
 
-// sign returns the link for a request.
+// sign returns the URL for a request.
 func (s shelf) sign(method, key string, life time.Duration, query url.Values, header http.Header) (string, error) {
 	b := s.bucket
-	link, err := b.signer.PresignHeader(context.Background(), method, b.place.Bucket, key, life, query, header)
+	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.place.Bucket, key, life, query, header)
 	if err != nil {
 		return "", fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
 	}
-	return link.RequestURI(), nil
+	return objectURL.RequestURI(), nil
 }
 
 // sendWithoutBody sends a request, and reads the whole answer.
 func (s shelf) sendWithoutBody(ctx context.Context, method, key string, query url.Values) (header http.Header, body []byte, err error) {
-	link, err := s.signRequest(method, key, query)
+	objectURL, err := s.signRequest(method, key, query)
 	if err != nil {
 		return nil, nil, err
 	}
 	err = Retry(ctx, func() (err error) {
-		header, body, err = s.bucket.Ask(ctx, method, link)
+		header, body, err = s.bucket.Ask(ctx, method, objectURL)
 		return err
 	})
 	return header, body, s.explain(err)
@@ -147,18 +147,18 @@ func (s shelf) List(ctx context.Context, prefix string) ([]depot.ShelfItem, erro
 }
 
 func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
-	link, err := s.sign(http.MethodGet, s.root+name, 24*time.Hour, nil, nil)
+	objectURL, err := s.sign(http.MethodGet, s.root+name, 24*time.Hour, nil, nil)
 	if err = errors.Join(err, depot.CheckShelfName(name)); err != nil {
 		return nil, err
 	}
 	err = Retry(ctx, func() (err error) {
-		data, err = s.bucket.Follow(ctx, link)
+		data, err = s.bucket.Follow(ctx, objectURL)
 		return err
 	})
 	return data, s.explain(err)
 }
 
-func (s shelf) Link(room depot.Reservation, name string) (string, error) {
+func (s shelf) ObjectURL(room depot.Reservation, name string) (string, error) {
 	r, isBucket := room.(*reservation)
 	if !isBucket {
 		return "", depot.ErrOtherDepot
@@ -215,11 +215,11 @@ func (s shelf) create(ctx context.Context, name string, data []byte, until time.
 }
 
 func (s shelf) store(ctx context.Context, name string, header http.Header, data []byte) (http.Header, error) {
-	link, err := s.sign(http.MethodPut, s.root+name, 24*time.Hour, nil, header)
+	objectURL, err := s.sign(http.MethodPut, s.root+name, 24*time.Hour, nil, header)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := s.bucket.Store(ctx, link, header, data)
+	answer, err := s.bucket.Store(ctx, objectURL, header, data)
 	return answer, s.explain(err)
 }
 

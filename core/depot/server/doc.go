@@ -19,7 +19,7 @@
 //   - A limited key stores only records and its own releases, fills at most a quarter of the depot, and gets no meeting.
 //   - A caller that the depot does not know costs no memory for a large body, and few such callers keep a connection.
 //   - If a team's list names the depot as its carrier, only that list's present keys read the directory and the shelf, and
-//     the links of their rooms. The directory takes a list only if it continues the depot's, and nothing that is sealed
+//     the URLs of their rooms. The directory takes a list only if it continues the depot's, and nothing that is sealed
 //     under another one. An envelope goes only to the key that it names.
 //   - After Restore, the depot takes the output of machines, and serves only the keys that bring it up to date (package restoremark).
 //   - An expired object is not returned, even if it is still on disk.

@@ -170,17 +170,17 @@ func (s *Server) checkMayRead(r *http.Request) error {
 	path := id + "/" + r.PathValue("name")
 	first, hasDirectory := s.shelves.first(packsOf(id), s.now())
 	switch {
-	case team == nil && !hasDirectory, hasDirectory && s.mayHavePlainLink(path, first):
+	case team == nil && !hasDirectory, hasDirectory && s.mayHavePlainURL(path, first):
 		return nil
 	case team == nil: // the depot's operator has removed the team
 		return errNoTeam
 	}
-	_, err = s.presentKey(r, team, depot.PassSlot(team.Head.Team), depot.ShelfSlot(id), depot.LinkSlot(path))
+	_, err = s.presentKey(r, team, depot.PassSlot(team.Head.Team), depot.ShelfSlot(id), depot.ObjectSlot(path))
 	return err
 }
 
-// mayHavePlainLink reports whether an order from before the team's upgrade can still name an object, without a token.
-func (s *Server) mayHavePlainLink(path string, firstPack label) bool {
+// mayHavePlainURL reports whether an order from before the team's upgrade can still name an object, without a token.
+func (s *Server) mayHavePlainURL(path string, firstPack label) bool {
 	l, _ := s.shelves.first(path, s.now())
 	return l.Path == path && strings.Contains(path, "/"+depot.Files+".") && l.At.Before(firstPack.At) && s.now().Sub(firstPack.At) < depot.MaxRoomLife
 }

@@ -19,7 +19,7 @@ import (
 const (
 	// lingerAfter is how long a connection has to show a token, a signature or the name of an object.
 	lingerAfter = 3 * time.Second
-	// maxLingering is how many connections may take longer, as they do on a slow link. The nginx of Debian passes on about
+	// maxLingering is how many connections may take longer, as they do on a slow connection. The nginx of Debian passes on about
 	// 380 connections for each processor, and the plane needs most of them.
 	maxLingering = 96
 	// maxUnverified limits, in bytes, all bodies whose signatures the depot has yet to verify.

@@ -51,9 +51,9 @@ func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *de
 	wantNames("", "a.b", "a/b/files.0")
 	wantNames("a/", "a/b/files.0")
 	wantNames("a/b/fi", "a/b/files.0")
-	link, err := shelf.Link(room, "a/b/files.0")
+	objectURL, err := shelf.ObjectURL(room, "a/b/files.0")
 	must(err)
-	if data, err := client.Follow(ctx, link); !bytes.Equal(data, large) {
+	if data, err := client.Follow(ctx, objectURL); !bytes.Equal(data, large) {
 		t.Errorf("the link returns %d other bytes: %v", len(data), err)
 	}
 	if _, err := storage.Shelf(rand.Text()).Get(ctx, "a.b"); !errors.Is(err, depot.ErrMissing) {

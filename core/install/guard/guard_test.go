@@ -91,7 +91,7 @@ func (m *machine) wantCurrent(id string) {
 }
 
 func (m *machine) held() string {
-	text, _ := os.ReadFile(m.path(place.HeldFile))
+	text, _ := os.ReadFile(m.path(place.SkippedVersionFile))
 	return strings.TrimSpace(string(text))
 }
 

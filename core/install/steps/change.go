@@ -47,7 +47,7 @@ func (c VersionChange) restart(ctx context.Context, become func(context.Context)
 // the result of restart.
 func (c VersionChange) finish(ctx context.Context, restartErr error) error {
 	if restartErr != nil && fault.Of(restartErr).Code == wire.CodeConflict { // agentd has refused, so nothing has changed
-		c.Inst.SetHeld(ctx, c.Inst.Found.Held)
+		c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", restartErr).
 			WithHint("try again when the order has ended; fleet order ls --state running names it")
 	}
@@ -68,7 +68,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 	begin := c.Inst.justNow()
 	err := c.Progress.Step(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
 		// Record the failed version first, so that no automatic update installs it again.
-		c.Inst.SetHeld(ctx, c.To)
+		c.Inst.SetSkipped(ctx, c.To)
 		if err := c.Inst.SetCurrent(ctx, c.From); err != nil {
 			return false, "", err
 		}
@@ -92,7 +92,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		if HasCode(err, "no_check") {
 			// The former version cannot complete a check either, so the new version may not be at fault. Allow
 			// automatic updates to try the new version again.
-			c.Inst.SetHeld(ctx, c.Inst.Found.Held)
+			c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
 		}
 		return false, c.From, nil
 	})

@@ -85,10 +85,10 @@ type found struct {
 	Latched    bool
 	Current    string // content hash of the current version, or ""
 	previous   string // content hash of the previous version, or ""
-	Held       string // content hash of a version that automatic updates must skip, `unreadable`, or ""
+	Skipped    string // content hash of a version that automatic updates must skip, `unreadable`, or ""
 }
 
-// Unreadable is the value of found.held if place.HeldFile exists but does not contain a valid version.
+// Unreadable is the value of Found.Skipped if place.SkippedVersionFile exists but does not contain a valid version.
 // Automatic updates then skip every version.
 const Unreadable = "unreadable"
 
@@ -152,7 +152,7 @@ func parseFound(words []string) (f found) {
 		case w == "previous" && i+2 < len(words):
 			f.previous = path.Base(words[i+2])
 		case w == "held" && i+2 < len(words):
-			f.Held = words[i+2]
+			f.Skipped = words[i+2]
 		}
 	}
 	return f

@@ -14,14 +14,14 @@ func TestUnreadableHeldVersionIsNotIgnored(t *testing.T) { // R4
 	id := strings.Repeat("0a", 32)
 	for content, want := range map[string]string{"-": "", id + "\n": id, "": Unreadable, id[:30]: Unreadable, "/": Unreadable} {
 		dir := t.TempDir()
-		held := filepath.Join(dir, "held")
+		skipped := filepath.Join(dir, "held")
 		var err error
 		switch content {
 		case "-":
 		case "/":
-			err = os.Mkdir(held, 0o700)
+			err = os.Mkdir(skipped, 0o700)
 		default:
-			err = os.WriteFile(held, []byte(content), 0o600)
+			err = os.WriteFile(skipped, []byte(content), 0o600)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -33,8 +33,8 @@ func TestUnreadableHeldVersionIsNotIgnored(t *testing.T) { // R4
 			t.Fatal(err)
 		}
 		words := strings.Fields(string(out))
-		if f := parseFound(words); words[0] != id[:32] || f.Held != want {
-			t.Errorf("%q: the held version is %q, want %q", content, f.Held, want)
+		if f := parseFound(words); words[0] != id[:32] || f.Skipped != want {
+			t.Errorf("%q: the held version is %q, want %q", content, f.Skipped, want)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	change.To = previous.SHA256
 	// Exclude the current version from automatic updates before switching, because the machine completes the
 	// rollback even if this process dies.
-	inst.SetHeld(ctx, change.From)
+	inst.SetSkipped(ctx, change.From)
 	err = change.restart(ctx, func(ctx context.Context) error { return inst.tryBesideSessions(ctx, change.To) })
 	return change.To, change.finish(ctx, err)
 }

@@ -25,7 +25,7 @@ type updater struct {
 // RequestedUpdate returns an update that a person has asked for.
 func RequestedUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
 	holdIfPossible := func(ctx context.Context, id string) error {
-		inst.SetHeld(ctx, id)
+		inst.SetSkipped(ctx, id)
 		return nil
 	}
 	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.RequireIdle, hold: holdIfPossible}
@@ -34,7 +34,7 @@ func RequestedUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 // AutomaticUpdate returns an update that nobody has asked for. It must not disturb or delay other commands, and it
 // must not be repeated if the version fails.
 func AutomaticUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
-	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.requireUnused, hold: inst.SetHeld}
+	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.requireUnused, hold: inst.SetSkipped}
 }
 
 // repairingUpdate returns a requested update of an agent that does not answer. It is never deferred, because
@@ -69,7 +69,7 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	if err := op.switchVersion(ctx); err != nil {
 		return false, err
 	}
-	op.inst.SetHeld(ctx, "")
+	op.inst.SetSkipped(ctx, "")
 	op.inst.Prune(ctx)
 	return true, nil
 }
@@ -102,7 +102,7 @@ func (op *updater) placeVersion(ctx context.Context) error {
 		return err
 	}
 	if err := op.progress.Step(ctx, "verify", op.verify); err != nil {
-		op.inst.SetHeld(ctx, op.inst.Found.Held)
+		op.inst.SetSkipped(ctx, op.inst.Found.Skipped)
 		return err
 	}
 	return nil
@@ -137,7 +137,7 @@ func (op *updater) switchVersion(ctx context.Context) error {
 	}
 	err := change.restart(ctx, func(ctx context.Context) error { return inst.Try(ctx, change.To, op.requireIdle) })
 	if HasCode(err, wire.CodeDeferred) { // a session has just started
-		inst.SetHeld(ctx, inst.Found.Held)
+		inst.SetSkipped(ctx, inst.Found.Skipped)
 		return err
 	}
 	change.checked = err == nil || op.passedTrial(ctx)

@@ -64,10 +64,10 @@ func (inst *Installation) noteReturn(ctx context.Context, left, runs string) {
 	}
 }
 
-// SetHeld records on the machine that a version must not be installed automatically. The
+// SetSkipped records on the machine that a version must not be installed automatically. The
 // record applies to every person who updates the machine. An empty id removes the record.
-func (inst *Installation) SetHeld(ctx context.Context, id string) error {
-	file := path.Join(inst.Dirs.Data, place.HeldFile)
+func (inst *Installation) SetSkipped(ctx context.Context, id string) error {
+	file := path.Join(inst.Dirs.Data, place.SkippedVersionFile)
 	var err error
 	if id == "" {
 		err = inst.Remote.Remove(ctx, false, file)

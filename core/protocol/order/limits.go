@@ -109,12 +109,12 @@ func onlyFetches(o *wire.Order) bool {
 	return fetches(o) && o.Phases == nil && slices.Equal(o.Argv, []wire.Exact{NoCommand})
 }
 
-// allowsFetch judges the paths as texts. The machine judges the links in them when it opens the files.
+// allowsFetch judges the paths as texts. The machine judges the symlinks in them when it opens the files.
 func allowsFetch(limits *wire.SignerLimits, o *wire.Order) error {
 	if !fetches(o) {
 		return nil
 	}
-	if o.Release != nil { // a member may sign the version, and the machine would then follow every link
+	if o.Release != nil { // a member may sign the version, and the machine would then follow every symlink
 		return errors.New("a limited key may not use --fetch in a release")
 	}
 	for _, file := range o.Depot.Fetch {

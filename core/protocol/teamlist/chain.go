@@ -58,7 +58,8 @@ var errPreviousMissing = errors.New("the list before it is missing")
 // Add takes up the files that are valid lists of the team, in any order. It returns an error or nil for each file.
 func (c *Chain) Add(files []File) []error { return c.add(files, nil) }
 
-// Only returns the chain that these files alone make, or nil without the first list. It verifies no file again that c has.
+// Only returns the part of the chain that is in these files, or nil if they lack the first list. It does not verify known
+// files again.
 func (c *Chain) Only(files []File) *Chain {
 	for _, f := range files {
 		if !bytes.Equal(f.Text(), c.first.File.Text()) {
@@ -154,7 +155,7 @@ func (c *Chain) upTo(d Digest) map[Digest]*Signed {
 	return found
 }
 
-// inOrder returns lists so that each comes after those that it follows.
+// inOrder sorts lists so that parents come before their children.
 func inOrder(lists map[Digest]*Signed) []*Signed {
 	return slices.SortedFunc(maps.Values(lists), func(a, b *Signed) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Digest, b.Digest))
@@ -167,8 +168,8 @@ func (c *Chain) All() []*Signed { return inOrder(c.lists) }
 // Follows reports whether "later" is the list "earlier", or a descendant of it.
 func (c *Chain) Follows(later, earlier Digest) bool { return c.upTo(later)[earlier] != nil }
 
-// Between returns "head" and the lists before it that the holder of "known" lacks, each after those that it follows. If
-// the chain lacks "known", these are all.
+// Between returns the lists up to "head" that a party with the list "known" lacks, oldest first. If "known" is not in the
+// chain, it returns all lists up to "head".
 func (c *Chain) Between(known, head Digest) []*Signed {
 	lists := c.upTo(head)
 	for d := range c.upTo(known) {
@@ -177,8 +178,8 @@ func (c *Chain) Between(known, head Digest) []*Signed {
 	return inOrder(lists)
 }
 
-// withBases returns the files of lists that are in order, after those of the other lists that they follow, except for
-// "known". A party may have only the digest of the list at which a fork begins.
+// withBases returns the files of sorted lists, preceded by the files of their parents other than "known". A party needs
+// these parents, because it may have only the digest of the list at which a fork begins.
 func (c *Chain) withBases(lists []*Signed, known Digest) (files []File) {
 	has := map[Digest]bool{known: true}
 	for _, s := range lists {
@@ -205,7 +206,7 @@ func (c *Chain) Heads() []*Signed {
 	return inOrder(heads)
 }
 
-// Base returns the latest list that all these lists are or follow. There must be at least one.
+// Base returns the latest common ancestor of one or more lists. That can be one of the lists.
 func (c *Chain) Base(lists ...*Signed) *Signed {
 	common := c.upTo(lists[0].Digest)
 	for _, s := range lists[1:] {

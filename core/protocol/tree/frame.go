@@ -24,18 +24,18 @@ type Type byte
 // Directory 0 is the directory that the receiver has opened as the destination. It gets a single
 // entry. The frame of this entry contains no name, because the receiver chooses the name.
 const (
-	Dir   Type = 'D' // u32 directory, u32 parent, u32 mode, i64 time, name
-	DirUp Type = 'X' // u32 directory: all its entries were sent
-	Link  Type = 'L' // u32 parent, i64 time, u16 length of the name, name, target
-	Small Type = 'F' // u32 parent, u32 mode, i64 time, sum, u16 length of the name, name, content
-	Large Type = 'Q' // u32 file, u32 parent, u32 mode, i64 time, u64 size, u8 1 if it has holes, name
-	Ask   Type = 'R' // u32 file, u64 block: requests the hashes of the receiver's existing blocks, from this one on
-	Block Type = 'B' // u32 file, u64 block, sum, content
-	Keep  Type = 'K' // u32 file, u64 block, u64 count: the receiver's existing blocks are correct
-	Hole  Type = 'Z' // u32 file, u64 block, u64 count: the blocks contain only zeros
-	End   Type = 'E' // u32 file: all its blocks were sent
-	Drop  Type = 'A' // u32 file: it will not be copied
-	Over  Type = 'T' // the whole copy was sent
+	Dir     Type = 'D' // u32 directory, u32 parent, u32 mode, i64 time, name
+	DirUp   Type = 'X' // u32 directory: all its entries were sent
+	Symlink Type = 'L' // u32 parent, i64 time, u16 length of the name, name, target
+	Small   Type = 'F' // u32 parent, u32 mode, i64 time, sum, u16 length of the name, name, content
+	Large   Type = 'Q' // u32 file, u32 parent, u32 mode, i64 time, u64 size, u8 1 if it has holes, name
+	Ask     Type = 'R' // u32 file, u64 block: requests the hashes of the receiver's existing blocks, from this one on
+	Block   Type = 'B' // u32 file, u64 block, sum, content
+	Keep    Type = 'K' // u32 file, u64 block, u64 count: the receiver's existing blocks are correct
+	Hole    Type = 'Z' // u32 file, u64 block, u64 count: the blocks contain only zeros
+	End     Type = 'E' // u32 file: all its blocks were sent
+	Drop    Type = 'A' // u32 file: it will not be copied
+	Over    Type = 'T' // the whole copy was sent
 )
 
 // The receiver sends these frames.
@@ -156,16 +156,16 @@ func (f dirFrame) append(b []byte) []byte {
 	return finish(append(b, f.name...), at)
 }
 
-// linkFrame is the payload of Link.
-type linkFrame struct {
+// symlinkFrame is the payload of Symlink.
+type symlinkFrame struct {
 	dir          uint32
 	mtime        int64
 	name, target string
 }
 
-func (f linkFrame) append(b []byte) []byte {
+func (f symlinkFrame) append(b []byte) []byte {
 	at := len(b)
-	b = u64(u32(begin(b, Link), f.dir), uint64(f.mtime))
+	b = u64(u32(begin(b, Symlink), f.dir), uint64(f.mtime))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
 	return finish(append(append(b, f.name...), f.target...), at)
 }
@@ -338,7 +338,7 @@ func parseDir(p []byte) (d dirFrame, err error) {
 	return d, errors.Join(f.end(), checkName(d.parent, d.name))
 }
 
-func parseLink(p []byte) (l linkFrame, err error) {
+func parseSymlink(p []byte) (l symlinkFrame, err error) {
 	f := fields{p: p}
 	l.dir, l.mtime = f.u32(), f.i64()
 	l.name = string(f.take(f.u16()))

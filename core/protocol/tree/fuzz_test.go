@@ -36,9 +36,9 @@ func FuzzFrames(f *testing.F) {
 				var d dirFrame
 				d, err = parseDir(p)
 				name, dir, back = d.name, d.parent, d.append(nil)
-			case Link:
-				var l linkFrame
-				if l, err = parseLink(p); err == nil && (l.target == "" || strings.Contains(l.target, "\x00")) {
+			case Symlink:
+				var l symlinkFrame
+				if l, err = parseSymlink(p); err == nil && (l.target == "" || strings.Contains(l.target, "\x00")) {
 					t.Errorf("a link leads to %q", l.target)
 				}
 				name, dir, back = l.name, l.dir, l.append(nil)

@@ -25,7 +25,7 @@ func (f frames) dir(id, parent uint32, name string) frames {
 func (f frames) up(id uint32) frames { return appendID(f, DirUp, id) }
 
 func (f frames) link(dir uint32, name, target string) frames {
-	return linkFrame{dir: dir, name: name, target: target}.append(f)
+	return symlinkFrame{dir: dir, name: name, target: target}.append(f)
 }
 
 func (f frames) small(dir uint32, name, content string) frames {

@@ -30,14 +30,14 @@ type lane struct {
 	*Reader
 	in *bufio.Reader // buffers the data that Reader reads
 
-	mu    sync.Mutex
-	moved *sync.Cond // broadcast when any field below changes
-	buf   []byte     // frames waiting to be sent
-	held  bool       // buf is not sent until more is added or flush is called
-	spare []byte     // the buffer that was sent last, for reuse
-	ended bool       // close was called
-	err   error
-	wrote bool // something was sent since the last check by pulse()
+	mu     sync.Mutex
+	moved  *sync.Cond // broadcast when any field below changes
+	buf    []byte     // frames waiting to be sent
+	corked bool       // buf is not sent until more is added or flush is called
+	spare  []byte     // the buffer that was sent last, for reuse
+	ended  bool       // close was called
+	err    error
+	wrote  bool // something was sent since the last check by pulse()
 
 	wg   sync.WaitGroup
 	stop func() bool
@@ -75,8 +75,8 @@ func (l *lane) gather(frame func([]byte) []byte) error { return l.append(frame, 
 func (l *lane) flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.held {
-		l.held = false
+	if l.corked {
+		l.corked = false
 		l.moved.Broadcast()
 	}
 }
@@ -97,7 +97,7 @@ func (l *lane) append(frame func([]byte) []byte, enough int) error {
 	}
 	l.buf = frame(l.buf)
 	l.wrote = true
-	if l.held = len(l.buf) < enough; !l.held {
+	if l.corked = len(l.buf) < enough; !l.corked {
 		l.moved.Broadcast()
 	}
 	return nil
@@ -114,7 +114,7 @@ func (l *lane) send() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		for (len(l.buf) == 0 || l.held) && !l.ended && l.err == nil {
+		for (len(l.buf) == 0 || l.corked) && !l.ended && l.err == nil {
 			l.moved.Wait()
 		}
 		if l.err != nil || len(l.buf) == 0 {

@@ -288,8 +288,8 @@ func (r *Receiver) handle(t Type, p []byte) error {
 		return r.dir(p)
 	case DirUp:
 		return r.dirUp(p)
-	case Link:
-		return r.link(p)
+	case Symlink:
+		return r.symlink(p)
 	case Large:
 		return r.large(p)
 	case Ask:

@@ -212,9 +212,9 @@ func (r *Receiver) closeDir(d *inDir) error {
 	return nil
 }
 
-// link handles a Link frame.
-func (r *Receiver) link(p []byte) error {
-	f, err := parseLink(p)
+// symlink handles a Symlink frame.
+func (r *Receiver) symlink(p []byte) error {
+	f, err := parseSymlink(p)
 	if err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func (r *Receiver) link(p []byte) error {
 	if err := r.names.admit(d, name); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
-	if err := placeLink(d.fd, name, f.target, f.mtime); err != nil {
+	if err := placeSymlink(d.fd, name, f.target, f.mtime); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
 	r.mu.Lock()

@@ -31,8 +31,8 @@ func replaceable(dir *os.File, name string) (*unix.Stat_t, error) {
 	return nil, wire.Refuse(wire.CodeExists, "cannot replace %s: it is a %s", name, typeName(kindOf(st)))
 }
 
-// placeLink creates a symbolic link. The link replaces an existing file or link with the same name.
-func placeLink(dir *os.File, name, target string, mtime int64) error {
+// placeSymlink creates a symbolic link. The link replaces an existing file or link with the same name.
+func placeSymlink(dir *os.File, name, target string, mtime int64) error {
 	if _, err := replaceable(dir, name); err != nil {
 		return err
 	}

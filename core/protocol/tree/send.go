@@ -304,7 +304,7 @@ func (s *Sender) walk() {
 	var err error
 	switch {
 	case s.src.file == nil:
-		err = s.main.put(linkFrame{mtime: mtimeOf(s.src.st), target: s.src.link}.append)
+		err = s.main.put(symlinkFrame{mtime: mtimeOf(s.src.st), target: s.src.link}.append)
 	case kindOf(s.src.st) == unix.S_IFDIR:
 		d := &outDir{fd: s.src.file, path: s.src.path, lent: true}
 		err = s.directory(d, 0, "", s.src.st, 0)
@@ -392,7 +392,7 @@ func (s *Sender) entry(d *outDir, name string, depth int) error {
 		if err != nil {
 			return s.skip(at, err)
 		}
-		return s.main.put(linkFrame{dir: d.id, mtime: mtimeOf(st), name: name, target: target}.append)
+		return s.main.put(symlinkFrame{dir: d.id, mtime: mtimeOf(st), name: name, target: target}.append)
 	}
 	return s.skip(at, wire.Refuse(wire.CodeNotAFile, "%s is a %s, which is not copied", at, typeName(kindOf(st))))
 }

@@ -40,7 +40,7 @@ const (
 	UpdateDeferred  = "deferred"  // sessions, forwards or copies must end first
 	UpdateRunning   = "running"
 	UpdateDone      = "done"
-	UpdateHeld      = "held"    // this version failed on the machine before, or was rolled back, so it is not installed automatically
+	UpdateExcluded  = "held"    // this version failed on the machine before, or was rolled back, so it is not installed automatically
 	UpdateSkipped   = "skipped" // this computer cannot make an artifact with the machine's plugins
 	UpdateFailed    = "failed"
 )

@@ -12,10 +12,10 @@ import (
 // fleet replaces a state file by renaming, which gives it another inode. Cached keeps the file that it has parsed open,
 // so that no later version can get the same inode number. The size and the time reveal an edit in place.
 type Cached[T any] struct {
-	mu    sync.Mutex
-	held  *os.File // closed by the next read of another version, or by the garbage collector
-	info  os.FileInfo
-	value T
+	mu       sync.Mutex
+	openFile *os.File // closed by the next read of another version, or by the garbage collector
+	info     os.FileInfo
+	value    T
 }
 
 // Read returns the content of the file. Callers share the result, and must not change it.
@@ -25,32 +25,32 @@ func (c *Cached[T]) Read(path string) (T, error) { return c.ReadAndPrepare(path,
 func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held != nil {
+	if c.openFile != nil {
 		now, err := os.Lstat(path)
 		if err == nil && unchanged(c.info, now) {
 			return c.value, nil
 		}
-		c.held.Close()
-		c.held = nil
+		c.openFile.Close()
+		c.openFile = nil
 	}
 	// Open the file first. If it is replaced before ReadJSON reads it, the next call finds a change.
-	held, openErr := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	openFile, openErr := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	var value T
 	if openErr != nil {
 		err := ReadJSON(path, &value)
 		prepare(&value)
 		return value, err
 	}
-	info, err := held.Stat()
+	info, err := openFile.Stat()
 	if err == nil {
 		err = ReadJSON(path, &value)
 	}
 	if err != nil {
-		held.Close()
+		openFile.Close()
 		return value, err
 	}
 	prepare(&value)
-	c.held, c.info = held, info
+	c.openFile, c.info = openFile, info
 	c.value = value
 	return value, nil
 }

@@ -100,7 +100,7 @@ const (
 	FailingChecksFile  = "failing-checks"  // the names of the health checks that have a warning
 	ReleasesFile       = "releases.json"   // the machine's version of each release
 	ReleaseChecksDir   = "release-checks"  // the scripts that verify these versions
-	HeldFile           = "held"            // names a failed or rolled-back version, which automatic updates skip
+	SkippedVersionFile = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package guard
 	NoMeetingsFile     = "no-meetings"     // while this file exists, the machine refuses meetings
 	ListenFile         = "listen"          // the loopback address of the agent's API, if it has one

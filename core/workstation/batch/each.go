@@ -98,7 +98,7 @@ func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	}
 	var archive boundedBuffer
 	packer := parcel.NewPacker(&archive)
-	packer.Links = true
+	packer.Symlinks = true
 	err := packer.AddAs(path, string(as))
 	if err == nil {
 		err = packer.Close()

@@ -178,7 +178,7 @@ func FilesDigest(files LocalFiles) (string, error) {
 
 func packFiles(w io.Writer, files LocalFiles) error {
 	packer := parcel.NewPacker(w)
-	packer.Links = true
+	packer.Symlinks = true
 	for _, path := range files.Paths() {
 		if err := packer.Add(path); err != nil {
 			return err

@@ -223,16 +223,16 @@ func (c *Client) outputReaders() []string {
 	return readers
 }
 
-// latestExpiry returns when an order must expire to have time for its transfers: a day before its links end, or a
+// latestExpiry returns when an order must expire to have time for its transfers: a day before its URLs end, or a
 // seventh of their life if that is shorter.
-func latestExpiry(linksEnd, now time.Time) time.Time {
-	return linksEnd.Add(-min(24*time.Hour, linksEnd.Sub(now)/7)).Truncate(time.Second)
+func latestExpiry(urlsEnd, now time.Time) time.Time {
+	return urlsEnd.Add(-min(24*time.Hour, urlsEnd.Sub(now)/7)).Truncate(time.Second)
 }
 
-// expireBefore makes an order with files expire while its links still work. It shortens only a default.
-func (a *Addressee) expireBefore(linksEnd time.Time) error {
+// expireBefore makes an order with files expire while its URLs still work. It shortens only a default.
+func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 	o := a.order
-	latest := latestExpiry(linksEnd, time.Now())
+	latest := latestExpiry(urlsEnd, time.Now())
 	if !a.job.carriesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}

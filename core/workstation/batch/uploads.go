@@ -25,7 +25,7 @@ type Upload struct {
 	Submitter string    `json:"submitter,omitempty"`
 	Machines  int       `json:"machines,omitempty"`
 	Depot     string    `json:"depot"` // see operator.Depot.Name
-	Until     time.Time `json:"until"` // when the links end
+	Until     time.Time `json:"until"` // when the URLs end
 	// Slot and Token are a depot.Receipt. They are empty for a bucket.
 	Slot  string           `json:"slot,omitempty"`
 	Token string           `json:"token,omitempty"`

@@ -114,11 +114,11 @@ func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
 	return builtIn, is
 }
 
-// Has reports whether the depot returns a small object behind a link.
-func (d *Depot) Has(ctx context.Context, link string) bool {
+// Has reports whether the depot returns a small object behind a URL.
+func (d *Depot) Has(ctx context.Context, objectURL string) bool {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
-	_, err := d.client.Follow(ctx, link)
+	_, err := d.client.Follow(ctx, objectURL)
 	return err == nil
 }
 

@@ -64,8 +64,8 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 // HasUnknown reports whether a machine of the team has confirmed a list that this computer lacks, whatever its number.
 func (s Lists) HasUnknown(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
-	held := report.Team
-	if held == nil || held.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, held.List) {
+	onMachine := report.Team
+	if onMachine == nil || onMachine.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.List) {
 		return false
 	}
 	entry, _ := s.plane.Entries().Get(machine)

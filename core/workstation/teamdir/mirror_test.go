@@ -125,7 +125,7 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 		t.Errorf("under an earlier list: %v", err)
 	}
 	must(t, depot.SealedUnder(shelf, dana.accepted.View.ListDigest).Put(ctx, room, name, []byte("x"), time.Time{}))
-	link, err := shelf.Link(room, name)
+	link, err := shelf.ObjectURL(room, name)
 	must(t, err)
 	reads := func(s depot.Shelf, link string) [3]bool {
 		_, listErr := s.List(ctx, "")
