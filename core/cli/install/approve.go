@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -151,7 +150,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := replacer{p, plane.Client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
+		old := newReplacer(c, p, plane.Client, asker(c, opts.yes, func() {}))
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}

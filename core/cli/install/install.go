@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -226,7 +225,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 		installer.Ask = progress.Ask(c)
 	}
 	installer.Agree = asker(c, opts.yes, progress.Done)
-	namesakes := replacer{plane: plane, client: client, links: ask.KnownLinks(plane), ask: installer.Agree}
+	namesakes := newReplacer(c, plane, client, installer.Agree)
 
 	doc, err := installer.Install(ctx, o)
 	progress.Done()

@@ -54,7 +54,7 @@ func installMany(ctx context.Context, e *env.Env, base install.Options, file str
 		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, lookup.Machine{Name: one.Host})
 	}
-	r := hostsRun{replacer{plane: p, client: client, links: ask.KnownLinks(p)}, e, map[string][]operator.Link{}, catchUp}
+	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]operator.Link{}, catchUp}
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
@@ -11,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
@@ -38,6 +40,14 @@ type replacer struct {
 	client *planeclient.Client
 	links  []operator.Link // read before the install, because the install overwrites the old link
 	ask    question        // nil if fleet must not prompt
+	// beforeDelete records the versions that the old machine has proved.
+	beforeDelete func(context.Context)
+}
+
+func newReplacer(c *command.Call, p *operator.Plane, client *planeclient.Client, prompt question) replacer {
+	var once sync.Once // the hosts of one command are installed concurrently
+	record := func(ctx context.Context) { once.Do(func() { releasing.RecordVerdicts(ctx, c, "") }) }
+	return replacer{plane: p, client: client, links: ask.KnownLinks(p), ask: prompt, beforeDelete: record}
 }
 
 // settle resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
@@ -58,6 +68,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 			notef("%s", old.Advice())
 			continue
 		}
+		r.beforeDelete(ctx)
 		if _, err := r.client.Delete(ctx, old.ID); err != nil {
 			return fmt.Errorf("%s is admitted, but fleet cannot delete the old machine %s: %w", m.ID, old.ID, err)
 		}

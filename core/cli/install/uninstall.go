@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -76,6 +77,9 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Ca
 	if err != nil {
 		return err
 	}
+	if !sel.DryRun {
+		releasing.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
+	}
 	installer, err := opts.orOrder.NewInstaller(e, sel)
 	if err != nil {
 		return err
@@ -117,6 +121,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	}
 	p, client, err := factory.Of(e.Call).Connect()
 	if err == nil {
+		releasing.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
 		p, client = nil, nil
 	}

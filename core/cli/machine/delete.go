@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -75,6 +76,9 @@ func runDelete(ctx context.Context, c *command.Call) error {
 		if err := confirmOutOfReach(ctx, c, machines, rows, links); err != nil {
 			return err
 		}
+	}
+	if !selection.DryRun {
+		releasing.RecordVerdicts(ctx, c, "")
 	}
 	replaced := map[string]bool{}
 	for _, m := range machines {

@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -100,7 +101,10 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	wasConfined := isConfined(p.Team(), opts.Name)
-	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
+	entries, _ := p.Entries().All()                                                               // nothing may hold up a removal, and fleet names the labels that still differ
+	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust { // RemoveFromList reports the error
+		releasing.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
+	}
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
 		return opts.explainRefusedSince(err)

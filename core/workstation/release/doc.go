@@ -35,6 +35,9 @@
 //	cancelled  the version before it    a retry
 //	undecided  nothing                  fleet release keep, a member's cancellation, or a retry
 //
+// Row 9 settles the question. Commands record that verdict before they delete a machine or remove a trusted key
+// (record.go). fleet team rm --distrust does not, so the versions that only that key has recorded must be proved again.
+//
 // A promotion has a state of its own, but is good only while its version is good.
 //
 // Held is not a state. A version in any state is held while its work, its verdict or its entries rely on a key that has

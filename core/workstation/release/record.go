@@ -7,14 +7,56 @@ import (
 	"time"
 )
 
-// needsVerdict reports whether the key "own" should record the state of a version.
-func (r *Release) needsVerdict(v *Revision, own string) bool {
+// RecordVerdicts signs what this computer has verified about the versions in use. A command calls it before it deletes
+// machines, or removes the trusted keys in "leaving", because their signatures then no longer prove anything.
+func (b *Book) RecordVerdicts(ctx context.Context, leaving ...string) error {
+	b.client.Urgent = true
+	for _, r := range b.releases {
+		if !r.isComplete() {
+			continue
+		}
+		if err := b.shelf.writeVerdicts(ctx, r); err != nil {
+			return err
+		}
+		for _, v := range r.recordedGoodBy(leaving) {
+			if err := b.adoptVerdict(ctx, r, v, false, leaving); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// recordedGoodBy returns the versions in use that these keys have recorded as good. It skips keys that are already removed,
+// because their removal may have had --distrust.
+func (r *Release) recordedGoodBy(keys []string) (list []*Revision) {
+	for _, v := range r.inUse() {
+		if isGood(v) && r.isRecordedByMember(v) && slices.Contains(keys, v.verdict.signer) {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+func (r *Release) isRecordedByMember(v *Revision) bool {
+	return v.verdict.says(v.state) && r.trustOf(v.verdict.signer) == full
+}
+
+// lacksVerdict reports whether signed results show a state that no present member has recorded.
+func (r *Release) lacksVerdict(v *Revision) bool {
 	switch {
 	case v.state != Good && v.state != Failed: // results prove no other state
 		return false
 	case !v.hasBatch(), v.promotesBadVersion(), v.vouchedBy != "": // the state does not come from the version's results
 		return false
-	case v.verdict.says(v.state) && r.trustOf(v.verdict.signer) == full:
+	}
+	return !r.isRecordedByMember(v)
+}
+
+// needsVerdict reports whether the key "own" should record the state of a version.
+func (r *Release) needsVerdict(v *Revision, own string) bool {
+	switch {
+	case !r.lacksVerdict(v):
 		return false
 	case r.trustOf(own) == full: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
 		return true
@@ -50,6 +92,9 @@ func (s *shelf) writeVerdicts(ctx context.Context, r *Release) error {
 
 // writeVerdict records what signed results show about a version, if that is new and the command's key may say it.
 func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Revision) error {
+	if !r.lacksVerdict(v) {
+		return nil // without asking for a key
+	}
 	own, err := s.ownKey(r)
 	if err != nil || !r.needsVerdict(v, own.Fingerprint) {
 		return err

@@ -129,6 +129,7 @@ func TestStateOfVersion(t *testing.T) { // R53
 
 		{"a demoted member has cancelled it", given{records("demoted", Cancelled, 0), planeHas(done, 0, 0, 0)}, Undecided},
 		{"a retry follows that cancellation", given{records("demoted", Cancelled, 0), planeHas(done, 1, 0, 0)}, Good},
+		{"a job's proof outlasts a former member's record", given{records("gone", Good, 0), records("job", Good, 0, 0, 0), planeHas(done, 0, 0)}, Good},
 		{"a demoted member agrees with the results", given{records("demoted", Good, 0), planeHas(done, 0, 0, 0)}, Good},
 
 		{"a record outlasts the canaries", given{recordedGood, planeHas(done, 0, 0, 0), unsigned}, Good},
@@ -235,5 +236,33 @@ func TestPromotionEndsWithItsVersion(t *testing.T) { // R53
 		if got := r.latest().state; got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}
+	}
+}
+
+func TestRemovalRenewsOnlyTrustedGoodVerdicts(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		given given
+		want  int
+	}{
+		"of the leaving member":            {given{records("member", Good, 0)}, 1},
+		"of another member":                {given{records("promoted", Good, 0)}, 0},
+		"of a key that is already removed": {given{records("gone", Good, 0)}, 0},
+		"a failure":                        {given{records("member", Failed, 0)}, 0},
+	} {
+		r := c.given.trial().r
+		r.revisions = r.revisions[1:]
+		if got := len(r.recordedGoodBy([]string{"member", "gone"})); got != c.want {
+			t.Errorf("%s: got %d versions", name, got)
+		}
+	}
+}
+
+func TestMemberSkipsOldBuildsThatJobHasRecorded(t *testing.T) {
+	r := ringRelease("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed role=kiosk", "v4 good role=kiosk", "v5 good role=kiosk")
+	for _, v := range r.revisions[:4] {
+		v.claim = &signedVerdict{doc: verdictDoc{State: v.state, Results: exits(0)}}
+	}
+	if got := r.worthRecording(); len(got) != 4 || slices.Contains(got, r.lastNamed("v2")) {
+		t.Errorf("got %d versions, want all but v2", len(got))
 	}
 }
