@@ -72,10 +72,11 @@ func deal(seed, hands int) (hand []event) {
 	return hand
 }
 
-func (w *world) playYear(hand []event) {
+func (w *world) playYear(hands int) {
+	w.hands = hands
 	end := time.Now().AddDate(1, 0, 0)
 	w.begin()
-	for i, e := range hand {
+	for i, e := range deal(w.seed, hands) {
 		w.dice = rand.New(rand.NewPCG(uint64(w.seed), uint64(i+2))) // one more hint in this run does not change all later events
 		w.play(e)
 		if w.oneIn(4) {

@@ -25,6 +25,7 @@ type world struct {
 	model
 	t       *testing.T
 	seed    int
+	hands   int // see deal
 	dice    *rand.Rand
 	dir     string
 	network *network
@@ -69,8 +70,8 @@ func (w *world) tellf(format string, args ...any) {
 
 func (w *world) failf(format string, args ...any) {
 	w.t.Helper()
-	w.t.Fatalf("%s\nseed %d fails: %s\nto repeat it: go test ./contrib/test/year -seeds %d -hands %d",
-		w.story.String(), w.seed, fmt.Sprintf(format, args...), w.seed, *hands)
+	w.t.Fatalf("%s\nseed %d fails: %s\nto repeat it: go test ./contrib/test/year -run TestYear -seeds %d -hands %d",
+		w.story.String(), w.seed, fmt.Sprintf(format, args...), w.seed, w.hands)
 }
 
 func (w *world) check(err error) {

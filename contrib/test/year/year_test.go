@@ -52,7 +52,7 @@ func TestYear(t *testing.T) {
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, seed, func(w *world) {
-				w.playYear(deal(seed, *hands))
+				w.playYear(*hands)
 				total["years"]++
 				for kind, n := range w.counts {
 					total[kind] += n
@@ -65,6 +65,16 @@ func TestYear(t *testing.T) {
 	}
 	if first == 1 && last >= *hands && total["years"] == last {
 		requireAllKinds(t, total)
+	}
+}
+
+// Some faults need a long history, so these years have all events.
+func TestFullYears(t *testing.T) {
+	tier.Slow(t)
+	for _, seed := range []int{1101, 1102, 1103, 1104, 1105, 1109, 1114, 1143} {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inWorld(t, seed, func(w *world) { w.playYear(1) })
+		})
 	}
 }
 

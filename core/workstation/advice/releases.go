@@ -43,19 +43,24 @@ func ForRelease(caller Caller, r release.Summary) []Item {
 	return items
 }
 
-// untried returns an item if a release has no good version, and no machine is going to try its latest version.
-func (f *Facts) untried(r release.Summary) []Item {
-	v := r.Latest
-	if r.Good != nil || v == nil || v.State != release.Unproven {
+// untried returns an item for each unproven version that is the only version of some machines, unless one is about to try it.
+func (f *Facts) untried(r release.Summary) (items []Item) {
+	isTrying := func(m release.MachineSummary) bool { return m.OnItsWay }
+	if slices.ContainsFunc(r.Machines, isTrying) {
 		return nil
 	}
-	isComing := func(m release.MachineSummary) bool { return m.OnItsWay }
-	if v.Batch == "" || r.Counts.Behind == 0 || slices.ContainsFunc(r.Machines, isComing) {
-		return nil
+	for _, ring := range r.Rings {
+		if ring.State != release.Unproven || ring.Counts.Behind == 0 {
+			continue
+		}
+		it := item("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
+		if submitter, id, hasBatch := strings.Cut(ring.Batch, ":"); hasBatch {
+			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").By(f.Caller.member()))
+		}
+		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").By(f.Caller.member()))
+		items = append(items, it)
 	}
-	submitter, id, _ := strings.Cut(v.Batch, ":")
-	retry := remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").By(f.Caller.member())
-	return []Item{item("release_behind", "no machine has an order for "+r.Name+"="+v.Version, retry)}
+	return items
 }
 
 // failure returns the item for an error of the depot, with its whole cause. "again" is a command that asks once more.

@@ -140,3 +140,8 @@ func (r *Release) isLost(number int64) bool {
 	covers := func(s span) bool { return s.First <= number && number <= s.Last }
 	return slices.ContainsFunc(r.lostSpans(), covers) && r.wasRemoved(number) && r.revision(number) == nil
 }
+
+// hasLossAfter reports whether a member has accepted a loss since a revision was signed.
+func (r *Release) hasLossAfter(v *Revision) bool {
+	return slices.ContainsFunc(r.lostSpans(), func(s span) bool { return s.Last > v.Number })
+}

@@ -57,8 +57,10 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 			}
 			isNeeded := find(inForce, func(other *Revision) bool { return other.Mark() == v.Mark() }) != nil
 			for _, revision := range r.revisions {
-				if revision.Mark() == v.Mark() || revision.replacesEntriesOf(v) {
+				if revision.Mark() == v.Mark() {
 					work.Did = cmp.Or(work.Did, r.partOf(revision, keys))
+				} else if r.overridesEntries(revision, v) && r.reliesOn(revision, keys) {
+					work.Did = cmp.Or(work.Did, "signed its files of --each")
 				}
 			}
 			if isNeeded && !v.removes() && work.Did != "" || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {

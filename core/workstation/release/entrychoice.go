@@ -50,9 +50,17 @@ func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease
 	return isGood(v) && v.Mark().Number < installing.Mark().Number
 }
 
-// replacesEntriesOf reports whether v gives some machines new entries for a version.
-func (v *Revision) replacesEntriesOf(version *Revision) bool {
-	return v.NewEntries && version.Entries != 0 && v.Entries > version.Entries
+// overridesEntries reports whether a member has given machines later entries, which they get with v in place of v's own.
+func (r *Release) overridesEntries(source, v *Revision) bool {
+	switch {
+	case v.Entries == 0, source.Entries <= v.Entries:
+		return false
+	case source.NewEntries:
+		return true
+	}
+	// A rollback keeps the secrets of the version that it takes back.
+	ownsSet := source.Entries == source.Number
+	return ownsSet && r.rights.wasFull(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
 
 // setUse says what the search for a machine's entry does with one set.

@@ -115,7 +115,7 @@ func (r *Release) checkNotHeld(v *Revision) error {
 		return r.checkNotHeld(v.base)
 	}
 	for _, revision := range r.revisions {
-		if revision.replacesEntriesOf(v) && cmp.Or(revision.held, r.checkEntries(revision)) != nil {
+		if r.overridesEntries(revision, v) && cmp.Or(revision.held, r.checkEntries(revision)) != nil {
 			return heldError(v, "some entries come from a key of %s that was removed or narrowed", r.rights.personOf(revision.signer))
 		}
 	}

@@ -28,7 +28,12 @@ func (b *Book) addObstacles(ctx context.Context, sum *Summary) {
 	}
 	states, _ := r.survey() // the summary begins with these machines, in this sequence
 	for i, m := range states {
-		if remedy := sum.Machines[i].Remedy; m.target != nil && (remedy == RemedySync || remedy == RemedyFailed) {
+		planned := sum.Machines[i].Remedy
+		if m.target == nil || planned == RemedyEach {
+			continue
+		}
+		// A restore can lose an entry that was added later, and only the machine's next order would show that.
+		if planned == RemedySync || planned == RemedyFailed || r.hasLossAfter(m.target) {
 			sum.Machines[i].Obstacle = fault.Of(b.obstacle(ctx, r, m))
 		}
 	}

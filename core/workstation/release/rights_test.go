@@ -159,3 +159,16 @@ func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R5
 		}
 	}
 }
+
+func TestLaterEntriesOfFormerMemberHoldRollback(t *testing.T) { // R53
+	for signer, want := range map[string]string{"member": "", "gone": CodeHeld, "gone-uploader": ""} {
+		r := ringRelease("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v1 good role=kiosk")
+		r.revision(3).Entries = 2
+		r.revision(3).held = heldError(r.revision(3), "its job was removed")
+		r.latest().Entries = 1
+		r.entriesFrom("member", map[int64]string{2: signer})
+		if got := codeOf(r.checkNotHeld(r.latest())); got != want {
+			t.Errorf("with the entries of %s: got %q", signer, got)
+		}
+	}
+}
