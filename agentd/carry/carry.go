@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
@@ -46,6 +47,7 @@ type plan struct {
 	Enter      bool              `json:"enter"`             // the command starts in the directory of the files
 	Fetch      []wire.Exact      `json:"fetch"`
 	Fenced     *fencedFetch      `json:"fenced_fetch,omitempty"`
+	OnlyFetch  bool              `json:"only_fetch,omitempty"`
 	Phases     *wire.OrderPhases `json:"phases"`
 	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
 	Window     wire.DailyWindow  `json:"window,omitzero"`
@@ -86,6 +88,7 @@ func PlanFor(o *wire.Order, s Setting) []byte {
 		p.ProxyRoots = s.Route.ProxyRoots
 		p.Files = d.Files
 		p.Fetch = d.Fetch
+		p.OnlyFetch = order.OnlyFetches(o)
 	}
 	if s.Fence != nil && len(p.Fetch) > 0 {
 		p.Fenced = &fencedFetch{*s.Fence, p.Fetch}
@@ -130,11 +133,7 @@ func Main(s Session) int {
 		return h.runCommand()
 	}
 	if len(h.plan.Fetch) > 0 && c.Phase != wire.PhaseDownload {
-		if err := os.Chdir(h.cwd()); err != nil {
-			h.say("cannot fetch: %v", err)
-		} else {
-			h.fetch(result.Code)
-		}
+		h.fetchAfterPhases(result)
 	}
 	if result.Phase == wire.PhaseDownload && !h.plan.hasFiles() {
 		result.Phase = ""
@@ -222,7 +221,11 @@ func (h *host) runCommand() int {
 		h.say("cannot start %s: %v", h.config.Argv[0], failure)
 	}
 	if len(h.plan.Fetch) > 0 {
-		h.fetch(shim.ReadCutOff(h.Dir))
+		complete := h.fetch(shim.ReadCutOff(h.Dir))
+		succeeded := failure == nil && status == 0 && shim.ReadCutOff(h.Dir) == ""
+		if succeeded && !complete {
+			return h.recordFailedFetch()
+		}
 	}
 	if failure != nil {
 		return failure.exit()

@@ -13,7 +13,8 @@
 //  4. Such an order goes on after any process is killed and after any boot, until it has a result.
 //  5. The files to fetch are packed before the session ends, so a later order cannot change them. The archive appears
 //     as a whole and never changes after that end, which lets package upload continue at any object.
-//  6. Fetching does not change the exit code. The archive itself says what is missing from it.
+//  6. Fetching does not change the exit code of a command. A missing file gives a warning, or fails an order that only
+//     fetches. The archive itself says what is missing from it.
 //
 // # Phases
 //

@@ -28,18 +28,50 @@ func fits(dir string, size int64) error {
 	return nil
 }
 
-// fetch packs the files to fetch for an order that has ended with this code, unless a person has cancelled it.
-func (h *host) fetch(code string) {
+// fetch packs the files to fetch for an order that has ended with this code, unless a person has cancelled it. It reports
+// whether the archive has all files.
+func (h *host) fetch(code string) (complete bool) {
 	if code == wire.OrderStopped {
 		h.say("no files are fetched, because the order was cancelled")
-		return
+		return false
 	}
-	pack(h.Dir, &h.plan, h.Stderr)
+	return pack(h.Dir, &h.plan, h.Stderr)
+}
+
+// fetchAfterPhases adds a warning to a success if files are missing.
+func (h *host) fetchAfterPhases(result *shim.Result) {
+	complete := false
+	if err := os.Chdir(h.cwd()); err != nil {
+		h.say("cannot fetch: %v", err)
+	} else {
+		complete = h.fetch(result.Code)
+	}
+	// The agent learns from the other warning that it must keep no health check.
+	if !complete && result.Exit == 0 && result.Warning != wire.WarningCheckNotKept {
+		result.Warning = wire.OrderFetchFailed
+	}
+}
+
+// recordFailedFetch returns the exit code of an order whose command has succeeded, and whose files are missing. Only an order
+// without a command fails, because a retry would run the command again.
+func (h *host) recordFailedFetch() int {
+	result := shim.Result{Warning: wire.OrderFetchFailed}
+	if h.plan.OnlyFetch {
+		result = shim.Result{Exit: 1, Code: wire.OrderFetchFailed}
+	}
+	if err := result.Write(filepath.Join(h.Dir, shim.ResultFile)); err != nil {
+		h.say("cannot record that files are missing: %v", err)
+	}
+	return result.Exit
 }
 
 // pack writes the archive of the files to fetch, and prints what it cannot pack.
-func pack(dir string, p *plan, stderr io.Writer) {
-	failed := func(err error) { fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err) }
+func pack(dir string, p *plan, stderr io.Writer) (complete bool) {
+	complete = true
+	failed := func(err error) {
+		complete = false
+		fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err)
+	}
 	unfinished := filepath.Join(dir, shim.PackingFile)
 	os.Remove(unfinished) // an earlier carrier may have left it
 	err := writeArchive(unfinished, p, failed)
@@ -49,6 +81,7 @@ func pack(dir string, p *plan, stderr io.Writer) {
 	if err != nil {
 		failed(err)
 	}
+	return complete
 }
 
 func writeArchive(path string, p *plan, failed func(error)) error {

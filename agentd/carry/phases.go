@@ -69,6 +69,7 @@ type state struct {
 	Boots  int    `json:"boots,omitempty"`  // the unplanned boots during this verification and its soak
 	Failed string `json:"failed,omitempty"` // the phase that has failed first
 	Exit   int    `json:"exit,omitempty"`   // the exit code for that failure
+	Cause  string `json:"cause,omitempty"`  // see wire.OrderRecord.Cause
 }
 
 // conductor takes an order through its phases.
@@ -346,6 +347,7 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 	}
 	c.Failed = c.Phase
 	c.Exit = exit
+	c.Cause = causeOf(why)
 	switch {
 	case c.phases.Undo != nil:
 		c.enter(wire.PhaseUndo)
@@ -359,5 +361,5 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 // end ends an order that has failed.
 func (c *conductor) end(code, line string) {
 	c.machine.say("%s", line)
-	c.result = &shim.Result{Exit: c.Exit, Code: code, Phase: c.Failed}
+	c.result = &shim.Result{Exit: c.Exit, Code: code, Phase: c.Failed, Warning: c.Cause}
 }

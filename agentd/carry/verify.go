@@ -26,9 +26,25 @@ const (
 )
 
 var (
-	errSlept     = errors.New("the machine has slept")
-	errUnreached = errors.New("the machine has not reached the plane")
+	errSlept      = errors.New("the machine has slept")
+	errUnreached  = errors.New("the machine has not reached the plane")
+	errNotPassed  = errors.New("the verification has not passed")
+	errSoakFailed = errors.New("the verification has failed")
+	errBooted     = errors.New("the machine has booted")
 )
+
+// causeOf returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
+func causeOf(failure error) string {
+	switch {
+	case errors.Is(failure, errUnreached):
+		return wire.CauseNoPlane
+	case errors.Is(failure, errNotPassed), errors.Is(failure, errSoakFailed):
+		return wire.CauseVerifyFailed
+	case errors.Is(failure, errBooted):
+		return wire.CauseBootLoop
+	}
+	return ""
+}
 
 // verify runs a verification with its soak. It returns without a change of the phase if both must begin again.
 func (c *conductor) verify(ctx context.Context) {
@@ -39,7 +55,7 @@ func (c *conductor) verify(ctx context.Context) {
 		c.machine.say("the machine has booted, so the verification begins again")
 	}
 	if c.Boots >= maxBoots {
-		c.fail(ctx, exitUnverified, fmt.Errorf("the machine has booted %d times during the verification", c.Boots))
+		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during the verification", errBooted, c.Boots))
 		return
 	}
 	c.machine.slept()
@@ -161,7 +177,7 @@ func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("the verification has not passed within %v: %w", c.within(), err)
+			return fmt.Errorf("%w within %v: %w", errNotPassed, c.within(), err)
 		}
 	}
 }
@@ -183,7 +199,7 @@ func (c *conductor) soak(ctx context.Context) error {
 			return disturbed
 		}
 		if err != nil {
-			return fmt.Errorf("the verification has failed after %v of the soak: %w", began.Sub(start).Round(time.Second), err)
+			return fmt.Errorf("%w after %v of the soak: %w", errSoakFailed, began.Sub(start).Round(time.Second), err)
 		}
 	}
 	return nil

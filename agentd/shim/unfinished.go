@@ -129,7 +129,7 @@ type Result struct {
 	Code      string `json:"c,omitempty"` // why it was cut off, or a code such as wire.OrderUndone
 	Phase     string `json:"p,omitempty"` // the phase in which an order has failed first
 	Unstarted bool   `json:"u,omitempty"` // the program could not be started
-	Warning   string `json:"w,omitempty"` // see wire.OrderRecord.Warning
+	Warning   string `json:"w,omitempty"` // see wire.OrderReport.Warning
 }
 
 // Write stores the result durably. An earlier result stays.

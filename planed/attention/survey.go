@@ -169,6 +169,9 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		if o.Code == wire.OrderNotAllowed {
 			b.NotAllowed++
 		}
+		if o.LacksFiles {
+			b.LackFiles++
+		}
 		if o.Retrying {
 			b.Retrying++
 		}

@@ -68,7 +68,7 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	if now.Before(e.due) {
 		return false, nil
 	}
-	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, Limit: 1, Now: now}, asOwner)
+	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, OrLacksFiles: true, Limit: 1, Now: now}, asOwner)
 	if err != nil || len(found) == 0 || !found[0].WentWrong(now) {
 		return true, err
 	}
@@ -91,8 +91,8 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	why := cmp.Or(o.Code, o.State)
 	if o.Exit != nil {
 		why = fmt.Sprint("exit code ", *o.Exit)
-		if o.Code != "" {
-			why += ", " + o.Code
+		if code := cmp.Or(o.Code, o.Warning); code != "" {
+			why += ", " + code
 		}
 	}
 	doc.Event, doc.Order = wire.NotifyOrderFailed, &o

@@ -11,11 +11,11 @@ import (
 )
 
 // WentWrong reports whether the order has failed, and not because a person has ended it. An undo that has failed counts,
-// also if a person has started it.
+// also if a person has started it. So does a success that lacks files of --fetch.
 func (o *Order) WentWrong(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
 		o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified)
-	return o.Failed(now) && !stopped
+	return o.LacksFiles || (o.Failed(now) && !stopped)
 }
 
 // OutdatedOn reports whether the order's result no longer matters, because its machine is deleted, or has installed the
@@ -25,7 +25,7 @@ func (o *Order) OutdatedOn(r *machine.Row) bool {
 		return true
 	}
 	mark := o.Terms.Release
-	return mark != nil && slices.ContainsFunc(r.Told.Releases, func(has wire.MachineRelease) bool {
+	return mark != nil && !o.LacksFiles && slices.ContainsFunc(r.Told.Releases, func(has wire.MachineRelease) bool {
 		return has.Name == mark.Name && (has.Number > mark.Number || has.Number == mark.Number && !o.Terms.Repeats)
 	})
 }

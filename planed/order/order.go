@@ -49,6 +49,9 @@ type Order struct {
 	Code    string `json:"code,omitempty"`    // why the order ended without a result
 	Exit    *int   `json:"exit,omitempty"`
 	Claims  int64  `json:"claims,omitempty"` // how many times the order was handed out
+	// LacksFiles means that the order has the warning wire.OrderFetchFailed. It lets a search skip all other successes
+	// without reading their Terms.
+	LacksFiles bool `json:"lacks_files,omitempty"`
 
 	SubmittedAt time.Time `json:"submitted_at"`
 	ExpiresAt   time.Time `json:"expires_at"`
@@ -287,6 +290,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		}
 		if r.Warning != "" && o.Exit != nil && *o.Exit == 0 {
 			o.Terms.Warning = machine.Code(r.Warning)
+			o.LacksFiles = r.Warning == wire.OrderFetchFailed
+		} else if r.Warning != "" {
+			o.Terms.Cause = machine.Code(r.Warning)
 		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
@@ -362,7 +368,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
 		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof,
-		Warning: o.Terms.Warning, Window: o.Terms.Window.Daily}
+		Warning: o.Terms.Warning, Cause: o.Terms.Cause, Window: o.Terms.Window.Daily}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

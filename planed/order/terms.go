@@ -64,6 +64,7 @@ type Terms struct {
 	Return  Return           `json:"return,omitzero"`   // set with the result
 	Proof   wire.ResultProof `json:"proof,omitzero"`    // likewise
 	Warning string           `json:"warning,omitempty"` // likewise
+	Cause   string           `json:"cause,omitempty"`   // likewise
 
 	// Resolved means that a person has dismissed the failure, or that a later order that BringsUpToDate has succeeded. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.

@@ -27,6 +27,9 @@ type OrderFilter struct {
 	// Unresolved selects the orders that went wrong and still need attention. That ends when a retry has a result, the
 	// machine has installed the version or a later one, the machine is deleted, or a person has dismissed the order.
 	Unresolved bool
+
+	// OrLacksFiles makes Failed also select the successes that lack files of --fetch. Unresolved implies it.
+	OrLacksFiles bool
 }
 
 // MachineRequest identifies the machine that sends an order request or uploads a log.

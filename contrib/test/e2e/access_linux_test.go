@@ -91,8 +91,11 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 	pull.collects("1 2 3")
 	w.must("fleet", "start", "moor")
 	w.must("fleet", "wait", "moor", "--for", "ready", "--timeout", longTimeout)
-	pull.collects("4 4")
-	for _, day := range []string{"1", "2", "3", "4"} {
+	pull.collects("4 late")
+	w.shows("order retry", "overview")
+	w.sh(h, "root", "echo day late >/srv/data/late.csv; chmod a+r /srv/data/late.csv")
+	pull.collects("4")
+	for _, day := range []string{"1", "2", "3", "4", "late"} {
 		w.wantFile("data/moor/"+day+".csv", "day "+day+"\n")
 	}
 	if pending, err := os.ReadDir(w.dir + "/pending"); len(pending) > 0 || err != nil {
@@ -101,7 +104,7 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/etc/passwd")
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/srv/data/1.csv", "--", "id")
-	pull.says("agent's directory", "run", "moor", "--id", "out", "--fetch", "/srv/data/out", "--fetch", "/home/dana/.local/share/fleet-agent")
+	pull.fails(1, "agent's directory", "run", "moor", "--id", "out", "--fetch", "/srv/data/out", "--fetch", "/home/dana/.local/share/fleet-agent")
 	pull.fails(3, "packed no file", "order", "output", "out", "--to", w.dir+"/out")
 }
 

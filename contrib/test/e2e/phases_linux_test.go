@@ -61,7 +61,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	// The rule spares connections that exist, as a real firewall does, so only a new one shows the damage.
 	cut := w.saveScript("cut.sh", `sudo nft "add table inet $1; add chain inet $1 out { type filter hook output priority 0; }; add rule inet $1 out tcp flags syn drop" && echo cut`)
 	back := w.saveScript("back.sh", `sudo nft delete table inet "$1" && echo mended`)
-	r := w.fails(1, "undone after the phase verify", "run", "kiosk", "--id", "firewall", "--script", cut, "--undo", back, "--within", "15s", "--", "strict")
+	r := w.fails(1, "undone, because the machine did not reach the plane", "run", "kiosk", "--id", "firewall", "--script", cut, "--undo", back, "--within", "15s", "--", "strict")
 	w.wantSequence(r.out, "cut\n", "mended\n")
 	w.wantSequence(r.err, "has not reached the plane within 15s", "the change is undone")
 	if o := w.order("kiosk/firewall"); o.Code != wire.OrderUndone || o.Phase != wire.PhaseVerify {
@@ -69,7 +69,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	}
 	w.awaitCheck("kiosk")
 	direct := w.saveScript("direct.sh", `"$FLEET_AGENTD" proxy set --proxy off`)
-	w.fails(1, "undone after the phase verify", "run", "kiosk", "--undo", direct, "--within", "15s", "--",
+	w.fails(1, "undone, because the machine did not reach the plane", "run", "kiosk", "--undo", direct, "--within", "15s", "--",
 		"sh", "-c", `"$FLEET_AGENTD" proxy set --force --proxy http://127.0.0.1:1`)
 }
 
@@ -91,7 +91,7 @@ func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
 		t.Fatal(r)
 	}
 	r := rollOut("v2", "until [ -e served ]; do sleep 0.1; done\n", "2m")
-	w.wantSequence(r.err, "undone after the phase soak", "0 ok, 1 failed, 2 not begun")
+	w.wantSequence(r.err, "undone, because --verify failed during the soak", "0 ok, 1 failed, 2 not begun")
 	w.wantSequence(w.must("fleet", "order", "show", "v2"), "failed", "--canary 1 --max-failed 1", "2 cancelled (batch_failed)", "1 done (undone), exit 1")
 	for _, name := range names {
 		if runs := w.sh(h, name, `cd; cat till; cat /proc/$(cat pid)/comm`); runs != good+"sleep\n" {
@@ -232,7 +232,7 @@ func (p outages) inChangeThatIsUndone() {
 	p.cutAt("bad", wire.PhaseUndo, "undo")
 	p.cutAt("bad", wire.PhaseUndoReboot, "reboot")
 	p.cutAt("bad", wire.PhaseUndoVerify, "again")
-	p.fails(143, "undone after the phase script", "order", "wait", "kiosk/bad", "--timeout", longTimeout)
+	p.fails(143, "undone, because a person cancelled", "order", "wait", "kiosk/bad", "--timeout", longTimeout)
 	if ran := p.sh(p.h, "dana", "cat ~/ran"); ran != "script\nundo\nundo\nverify\nverify\n" {
 		p.t.Errorf("these scripts have run: %q", ran)
 	}

@@ -20,7 +20,7 @@ func TestFirewallThatLoadsLateInBootIsUndone(t *testing.T) { // R47
 	w.sh(h, "root", `echo 'add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp flags syn drop' >/etc/rules
 		printf '%s\n' '[Service]' Type=oneshot 'ExecStart=sleep 6' 'ExecStart=nft -f /etc/rules' '[Install]' WantedBy=multi-user.target >/etc/systemd/system/firewall.service`)
 	back := w.saveScript("back.sh", `sudo systemctl disable -q firewall; sudo nft delete table inet f; true`)
-	w.fails(1, "undone after the phase", "run", "kiosk", "--reboot", "--undo", back, "--within", "60s", "--soak", "1s", "--",
+	w.fails(1, "undone, because", "run", "kiosk", "--reboot", "--undo", back, "--within", "60s", "--soak", "1s", "--",
 		"sudo", "systemctl", "enable", "-q", "firewall")
 	w.awaitCheck("kiosk")
 }

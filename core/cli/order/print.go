@@ -31,6 +31,12 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if o.Phase != "" && wire.OrderEnded(o.State) {
 		row("failed in", "%s", o.Phase)
 	}
+	if failure := view.OrderFailure(o); failure != "" {
+		row("result", "%s", failure)
+	}
+	for _, reason := range o.WaitsFor {
+		row("waits", "%s", view.WaitStep(o, reason, view.MachineName(o.MachineName, o.Machine)).Sentence())
+	}
 	switch {
 	case isOwnWork(o.Kind):
 		row("command", "%s", titledCommand(o.Title(), o.Argv))

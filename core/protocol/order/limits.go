@@ -45,7 +45,7 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 	if err := allowsFetch(s.Limits, o); err != nil {
 		return err
 	}
-	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) && !onlyFetches(o) {
+	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) && !OnlyFetches(o) {
 		return errors.New("the key may not run this command")
 	}
 	if len(o.Script) > 0 && len(o.Argv) > 1 {
@@ -105,7 +105,8 @@ const NoCommand = "true"
 
 func fetches(o *wire.Order) bool { return o.Depot != nil && len(o.Depot.Fetch) > 0 }
 
-func onlyFetches(o *wire.Order) bool {
+// OnlyFetches reports whether an order has files to fetch, and runs nothing.
+func OnlyFetches(o *wire.Order) bool {
 	return fetches(o) && o.Phases == nil && slices.Equal(o.Argv, []wire.Exact{NoCommand})
 }
 

@@ -215,6 +215,8 @@ type OrderRecord struct {
 	Phase string `json:"phase,omitempty"`
 	// Warning is "", or a code such as WarningDepotUnreachable. Only an order that has succeeded has one.
 	Warning string `json:"warning,omitempty"`
+	// Cause says why a verification or a soak has failed, such as CauseNoPlane. Older agents and planes omit it.
+	Cause string `json:"cause,omitempty"`
 	// Download is set in PhaseDownload, once the download has taken some seconds.
 	Download *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine was about to shut down when it reported the result.
@@ -360,7 +362,7 @@ type OrderReport struct {
 	Claim int64  `json:"claim,omitempty"`
 	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
-	// Phase, Warning and Download are as in OrderRecord. Older planes ignore them.
+	// Phase, Warning and Download are as in OrderRecord. Older planes ignore them. For a failure, Warning carries OrderRecord.Cause.
 	Phase    string         `json:"phase,omitempty"`
 	Warning  string         `json:"warning,omitempty"`
 	Download *OrderDownload `json:"download,omitempty"`

@@ -67,6 +67,17 @@ const WarningDepotUnreachable = "depot_unreachable"
 // WarningCheckNotKept is the OrderRecord.Warning of a version whose --verify script passes only with the order's files.
 const WarningCheckNotKept = "check_not_kept"
 
+// OrderFetchFailed means that a machine could not pack all files of --fetch. It is the code of an order that only fetches,
+// which has then failed. After a command that has succeeded, it is the OrderRecord.Warning.
+const OrderFetchFailed = "fetch_failed"
+
+// Values of OrderRecord.Cause.
+const (
+	CauseNoPlane      = "plane_lost" // the machine has not reached the plane in time
+	CauseVerifyFailed = "verify_failed"
+	CauseBootLoop     = "boot_loop"
+)
+
 // PathOrderReach makes an agent try the plane from a new process, and then report the phases of its orders. It is a POST
 // to the agent's socket, with an optional OrderReach. The answer is an AgentStatus if the server has answered.
 const PathOrderReach = "/v1/orders/reach"

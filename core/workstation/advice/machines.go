@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
@@ -293,7 +292,8 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 	if oldest == nil {
 		return append(steps, remedy.Fix("end the order that holds up the others").By(m.who))
 	}
-	cause := oldest.ID + " waits for " + strings.Join(oldest.WaitsFor, ", ")
-	return append(steps, remedy.Look(cause+"; for the machine's remedy", "show", m.arg),
-		remedy.Remove("if it need not run", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
+	for _, reason := range firstFew(oldest.WaitsFor) {
+		steps = append(steps, view.WaitStep(*oldest, word(reason), m.arg).By(m.who))
+	}
+	return append(steps, remedy.Remove("if it need not run", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
 }

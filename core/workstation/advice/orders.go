@@ -74,6 +74,9 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	switch {
 	case b.Retrying == b.Count:
 		return []remedy.Step{show, remedy.Fix("wait for the retry that is on its way")}
+	case b.LackFiles == b.Count:
+		return []remedy.Step{remedy.Look("the command has succeeded "+what+", but files of --fetch are missing", "order", "output", name),
+			remedy.Fix("get the missing files with a new fleet run --fetch that has no command")}
 	case b.NotAllowed == b.Count:
 		show.Text += ", beyond the limits of its key"
 		return []remedy.Step{show}

@@ -127,7 +127,7 @@ func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error
 	}
 	var events []audit.Event
 	for _, o := range orders {
-		if o.Sees(by) && o.Failed(now) && !o.Terms.Resolved {
+		if o.Sees(by) && o.WentWrong(now) && !o.Terms.Resolved {
 			events = append(events, o.Dismiss(by, now))
 			t.putRecords(o)
 		}

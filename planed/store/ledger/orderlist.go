@@ -41,6 +41,7 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 // findOrders also returns the batches that need catchUp.
 func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, stale []uint64, err error) {
 	f.Failed = f.Failed || f.Unresolved
+	f.OrLacksFiles = f.OrLacksFiles || f.Unresolved
 	q := &orderSearch{OrderFilter: f, by: by, next: f.Before}
 	for more := true; more; more = q.next != 0 && len(q.found) < f.Limit {
 		if err := ctx.Err(); err != nil {
@@ -96,7 +97,7 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
 		// match the filter.
 		if v == nil || !bytes.Contains(v, []byte(q.ID)) || !q.by.ManagesAll() && !bytes.Contains(v, own) ||
-			q.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
+			q.Failed && isPlainSuccess(v) {
 			return nil
 		}
 		o, err := decodeOrder(k, v)
@@ -119,6 +120,11 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 	return page, err
 }
 
+// isPlainSuccess reports whether the raw JSON of an order shows that nothing has gone wrong.
+func isPlainSuccess(record []byte) bool {
+	return bytes.Contains(record, []byte(`"exit":0`)) && !bytes.Contains(record, []byte(`"lacks_files"`))
+}
+
 // minCandidates keeps the steps of a search large even if its page is nearly full, because sift may drop most
 // candidates.
 const minCandidates = 64
@@ -126,7 +132,7 @@ const minCandidates = 64
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
-		(!q.Failed || o.Failed(q.Now)) &&
+		(!q.Failed || o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles)) &&
 		(q.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince))
 }
 

@@ -48,8 +48,7 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 // machine's own lines say that. The plane hears of a phase later, so its word would follow the phase's result.
 func (s *watching) notePhase(m *watched) {
 	phase := m.Order.Phase
-	printsOutput := s.Source != nil && m.missing == nil
-	if printsOutput || s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
+	if s.printsOutputOf(m) || s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
 	if s.firstTime("phase " + m.ID + " " + phase) {
@@ -63,9 +62,25 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
 		c.Notef("%s: %s", view.OrderName(o), warningWords(o.Warning))
 	}
-	if cause := failedPhase(o, view.OrderName(o)); cause.Message != "" && !c.WantsJSON() {
-		NoteFailure(c, view.OrderName(o), fault.New(fault.Failure, o.Code, "%s", cause.Message).WithSteps(phaseSteps(o, view.OrderName(o))...))
+	if words := view.OrderFailure(o); words != "" && !c.WantsJSON() {
+		failure := fault.New(fault.Failure, o.Code, "%s", words).WithSteps(causeStep(view.OrderName(o)))
+		NoteFailure(c, view.OrderName(o), failure)
 	}
+}
+
+// causeStep leads to the output of an order or a batch that has failed.
+func causeStep(name string) remedy.Step { return remedy.Look("to see why", "order", "output", name) }
+
+// printsOutputOf reports whether the person gets the whole output of a member.
+func (s *watching) printsOutputOf(m *watched) bool { return s.Source != nil && m.missing == nil }
+
+// exitCause explains the exit code of a member. It has no hint if the output has already shown the cause.
+func (s *watching) exitCause(m *watched) fanout.ExitCause {
+	cause := fanout.ExitCause{Message: view.OrderFailure(m.Order)}
+	if !s.printsOutputOf(m) {
+		cause.Hint = causeStep(s.Batch).Sentence()
+	}
+	return cause
 }
 
 // warningWords explains wire.OrderRecord.Warning.
@@ -73,31 +88,10 @@ func warningWords(code string) string {
 	switch code {
 	case wire.WarningCheckNotKept:
 		return "warning: the --verify script fails without $FLEET_FILES, so the machine keeps no health check for this version"
+	case wire.OrderFetchFailed:
+		return "warning: the command has succeeded, but files of --fetch are missing"
 	case wire.WarningDepotUnreachable:
 		return "warning: after the change, the depot does not answer this machine; output, files and meetings need it"
 	}
 	return "warning: " + code
-}
-
-// failedPhase explains the exit code of an order that has failed in one of its phases. "name" names the order or its
-// batch in the hint.
-func failedPhase(o wire.OrderRecord, name string) (cause fanout.ExitCause) {
-	if o.Phase == "" || o.Code == "" {
-		return cause
-	}
-	cause.Message = o.Code + " after the phase " + o.Phase
-	cause.Hint = remedy.Hint(phaseSteps(o, name)...)
-	return cause
-}
-
-func phaseSteps(o wire.OrderRecord, name string) []remedy.Step {
-	switch {
-	case o.Code == wire.OrderUndoFailed:
-		return []remedy.Step{remedy.Look("the machine may be in any state; to see what has failed", "order", "output", name)}
-	case o.Code == wire.OrderUndone && o.Phase == wire.PhaseVerify:
-		return []remedy.Step{remedy.Look("the machine did not reach the plane in time, or failed --verify; to see which", "order", "output", name)}
-	case o.Code == wire.OrderUnverified:
-		return []remedy.Step{remedy.Look("the change stays, because the order has no --undo")}
-	}
-	return nil
 }

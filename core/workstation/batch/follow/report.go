@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
@@ -61,6 +62,9 @@ func (s *watching) explainDelay(m batch.Member) {
 		case Stalled(o) && reason != wire.OrderWaitsRelease, text == "" || !s.firstTime(text):
 		case reason == wire.OrderWaitsRelease || reason == wire.AwaitsCheck || reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
 			s.notef("fleet: %s", text)
+		case reason == wire.CodeBusy || reason == wire.CodeWorkspaceBusy:
+			name := s.Report.Label(m.Machine)
+			s.notef("fleet: %s: %s", name, view.WaitStep(o, reason, name).Sentence())
 		default:
 			name := s.Report.Label(m.Machine)
 			s.notef("fleet: %s: %s; see fleet order ls --machine %s", name, text, command.Quote(name))
@@ -90,7 +94,7 @@ func (s *watching) report(m *watched) {
 			s.notef("fleet: %s: %s", s.Report.Label(m.Machine), warningWords(m.Order.Warning))
 		}
 		result.Code = m.Order.Code
-		result.Cause = failedPhase(m.Order, s.Batch)
+		result.Cause = s.exitCause(m)
 		result.Quiet = s.single && result.Err == nil && m.Order.Code == "" // fleet has the command's exit code
 		if !s.single && !s.Report.Grouped() {
 			result.Words = "ok"
@@ -139,10 +143,14 @@ func (s *watching) exitStatus() int {
 
 func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	submitted := false
+	retryText := "to try again"
 	retriable := len(left.NotBegun) > 0
 	for _, m := range s.members {
 		submitted = submitted || m.Order.ID != ""
 		retriable = retriable || m.Order.ID != "" && m.Order.Failed()
+		if m.Order.Code == wire.OrderUndone || m.Order.Code == wire.OrderUndoFailed {
+			retryText = "first fix the cause above; to run the same change again"
+		}
 	}
 	if !submitted {
 		if len(s.members) > 0 {
@@ -170,7 +178,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		c.Notef("to follow them: fleet order wait %s", command.Quote(s.Batch))
 	}
 	if retriable && !s.single {
-		c.Notef("to try again: fleet order retry %s", command.Quote(s.Batch))
+		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
 	}
 	return nil
 }
