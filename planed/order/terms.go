@@ -52,6 +52,9 @@ type Terms struct {
 	// Disowned means that the machine was transferred while it had the order. It must not get the order again.
 	Disowned bool `json:"disowned,omitempty"`
 
+	// AwaitsIdle means that only the machine's sessions kept this order from starting, at the last claim.
+	AwaitsIdle bool `json:"awaits_idle,omitempty"`
+
 	Holds string `json:"holds,omitempty"` // see Holds
 	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase

@@ -19,16 +19,18 @@ func Holds(queue []Entry) string {
 	return ""
 }
 
-// Remember updates the terms in the queue with the claim's reason for Holds and with its time of day. It returns the
-// entries that it changed.
-func Remember(queue []Entry, c Claim) (changed []Entry) {
+// Remember updates the terms in the queue with the claim's reason for Holds, its sessions and its time of day. It
+// returns the entries that it changed.
+func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 	holds := c.Holds
+	held := heldBySessions(queue, c, now)
 	for i := range queue {
 		e := &queue[i]
 		if e.Claimed {
 			continue
 		}
-		if window := e.Terms.Window.after(c); e.Terms.Holds != holds || e.Terms.Window != window {
+		if window := e.Terms.Window.after(c); e.Terms.Holds != holds || e.Terms.Window != window || e.Terms.AwaitsIdle != (i == held) {
+			e.Terms.AwaitsIdle = i == held
 			e.Terms.Window = window
 			e.Terms.Holds = holds
 			changed = append(changed, *e)
@@ -36,6 +38,18 @@ func Remember(queue []Entry, c Claim) (changed []Entry) {
 		holds = ""
 	}
 	return changed
+}
+
+// heldBySessions returns the index of the order that would start if the machine had no sessions, or -1.
+func heldBySessions(queue []Entry, c Claim, now time.Time) int {
+	if c.Idle {
+		return -1
+	}
+	c.Idle = true
+	if i := Next(queue, c, now); i >= 0 && queue[i].Alone && !queue[i].Terms.Repair {
+		return i
+	}
+	return -1
 }
 
 // behind reports whether another order of the machine must end before this one can start.
@@ -93,6 +107,8 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 		o.Waits = append(o.Waits, wire.OrderWaitsPaused)
 	case behind(queue, e, now):
 		o.Waits = append(o.Waits, wire.OrderWaitsTurn)
+	case e.Terms.AwaitsIdle:
+		o.Waits = append(o.Waits, wire.CodeBusy)
 	}
 }
 

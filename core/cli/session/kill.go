@@ -5,17 +5,22 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
 type killOptions struct {
 	machine, session string
 	signal           string
+	signalSet        bool
 }
 
 func killCommand(via reach.Reach) *command.Command {
@@ -26,11 +31,12 @@ func killCommand(via reach.Reach) *command.Command {
 		Summary: "send a signal to a session",
 		Help: "TERM asks the command to end; KILL ends it. TERM, KILL, INT, QUIT and HUP go to every process that the command has started. " +
 			"When the command has ended, the others get ten seconds before SIGKILL. An order that gets one of these signals fails, whatever its exit code. " +
-			"Any other signal goes to the command's process group. fleet sessions shows how the session ended, or that processes survive.",
+			"Any other signal goes to the command's process group. Without --signal, a shell also gets HUP, because it ignores TERM. " +
+			"fleet waits two seconds for the end, and says if the session still runs.",
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.session},
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s"),
+			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s").SetAnywhere(&opts.signalSet),
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runKill(ctx, c, via, opts) },
 	}
@@ -47,8 +53,51 @@ func runKill(ctx context.Context, c *command.Call, via reach.Reach, opts killOpt
 	}
 	defer agent.Close()
 	session, err := agent.Signal(ctx, opts.session, signal)
-	return c.Show(agent.One.About(session), err, nil)
+	if err != nil {
+		return err
+	}
+	if isShell := session.PTY && len(session.Argv) == 0; isShell && !opts.signalSet {
+		agent.Signal(ctx, opts.session, "HUP") // it fails if the shell has ended; awaitEnd finds any other outcome
+	}
+	if slices.Contains(endingSignals, shortName(signal)) {
+		session = awaitEnd(ctx, agent, session)
+		if session.State == wire.SessionRunning && !c.WantsJSON() {
+			noteStillRunning(c, agent.One.Label(), session, signal)
+		}
+	}
+	return c.Show(agent.One.About(session), nil, nil)
 }
+
+// endingSignals ask a session to end.
+var endingSignals = []string{"TERM", "KILL", "INT", "QUIT", "HUP"}
+
+// awaitEnd returns the last known state of a session, after its end or after two seconds.
+func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *wire.Session {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: 200 * time.Millisecond}
+	for session.State == wire.SessionRunning {
+		select {
+		case <-ctx.Done():
+			return session
+		case <-time.After(pauses.Next()):
+		}
+		if now, err := agent.Session(ctx, session.ID); err == nil {
+			session = now
+		}
+	}
+	return session
+}
+
+func noteStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
+	next := remedy.Fix("to force its end", "kill", machine, session.ID, "--signal", "KILL")
+	if shortName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
+		next = remedy.Look("to see its state", "sessions", machine, "--running")
+	}
+	c.Notef("fleet: the session has the signal, but has not ended yet; %s", next.Sentence())
+}
+
+func shortName(signal string) string { return strings.TrimPrefix(strings.ToUpper(signal), "SIG") }
 
 // signalNames maps signal numbers to names, for the numbers that are the same on every system.
 var signalNames = map[string]string{"1": "HUP", "2": "INT", "3": "QUIT", "6": "ABRT", "9": "KILL", "14": "ALRM", "15": "TERM"}
@@ -59,7 +108,7 @@ var otherSignals = []string{"EMT", "INFO", "PWR", "STKFLT", "POLL", "IO"}
 
 // checkSignal returns an error if no system has a signal with this name.
 func checkSignal(name string) error {
-	short := strings.TrimPrefix(strings.ToUpper(name), "SIG")
+	short := shortName(name)
 	if unix.SignalNum("SIG"+short) == 0 && !slices.Contains(otherSignals, short) {
 		return fault.Usagef("--signal: unknown signal %q", name).WithHint("use a name such as TERM, INT, HUP, USR1 or KILL")
 	}

@@ -63,7 +63,7 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 // claimHasWork reports whether a claim would get or change something.
 func (b *book) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
 	asked, err := recalled(b, machine)
-	work := len(asked) > 0 || len(b.stale()) > 0 || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c)) > 0 ||
+	work := len(asked) > 0 || len(b.stale()) > 0 || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
 		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, now) || e.Terms.Stop == wire.StopSent })
 	return work, err
 }
@@ -196,7 +196,7 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	if err != nil {
 		return err
 	}
-	for _, e := range order.Remember(queue, c) {
+	for _, e := range order.Remember(queue, c, req.At) {
 		t.putTerms(e.Number, e.Terms)
 	}
 	if slices.Contains(r.Told.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
