@@ -168,6 +168,9 @@ func (r *Row) copyReport(c Check, b *wire.CheckBody) {
 		t.Blockers = blockers(t.Blockers, b.Readiness.Blockers, now, c.OwnURL)
 		t.ProbedAt, t.Stale = now, false
 	}
+	if reason == wire.ReasonUninstall { // the agent drains itself first, and no later check could clear a blocker
+		t.Blockers = nil
+	}
 }
 
 // capacity returns c, or nil if c has an impossible value.

@@ -111,6 +111,11 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 func (f *Facts) stepsFor(c wire.Concern, kind concernKind) []remedy.Step {
 	i := slices.IndexFunc(c.First, func(p wire.MachinePlace) bool { return f.Machines[p.ID].Presence == wire.Present })
 	m := f.subjectAt(c.First[max(i, 0)])
+	if reason := m.Lifecycle.Reason; reason != nil && *reason == wire.ReasonUninstall { // an older plane keeps its last blockers
+		remove := deletion(m.arg, m.who)
+		remove.Text = "the agent of " + m.arg + " is uninstalled"
+		return []remedy.Step{remove}
+	}
 	if m.Presence == wire.Absent && c.Kind != wire.ConcernSilent && c.Kind != wire.ConcernDown {
 		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.who)}
 	}
