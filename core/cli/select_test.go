@@ -64,7 +64,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 		{"stop db-90", 0, ""},
 		{"stop web-10", 0, ""},
 		{"stop web", fault.Usage, "matches 3 machines"},
-		{"stop db", 0, ""}, // no machine has exactly this name, so fleet accepts a unique prefix
+		{"stop db", 0, "db stands for db-90"}, // no machine has exactly this name, so fleet accepts a unique prefix
 	} {
 		a.Opened = nil
 		_, errOut, exit := a.Run(strings.Fields(x.line)...)
@@ -77,7 +77,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 	if _, errOut, exit := a.Run("stop", "db"); exit != fault.Unreachable || a.Opened != nil || !strings.Contains(errOut, `"db" may be short for db-90`) {
 		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
 	}
-	if _, errOut, exit := a.Run("stop", "web-1"); exit != fault.Usage || a.Opened != nil {
+	if _, errOut, exit := a.Run("stop", "web-1"); exit != fault.NotFound || a.Opened != nil {
 		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
 	}
 }

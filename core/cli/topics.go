@@ -42,7 +42,7 @@ contains the exit code, and a code that fleet help code explains.`},
 	{Name: "selectors", Summary: "how to name one machine, or select many", Index: selectorFlags, Text: `
 MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines
 match, the command fails and lists them. delete, uninstall and host unlink cannot be undone
-and accept no prefix.
+and accept no prefix. A prefix never ends inside a number, so db1 does not stand for db10.
 
 Commands that connect to a machine search the links on this computer first, then ask the
 plane. An exact match always wins over a prefix. A prefix therefore needs the plane; the

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
@@ -59,6 +60,7 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	if err != nil {
 		return err
 	}
+	fanout.NoteFullName(c, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute())
 	if err == nil && opts.local {
 		err = p.Changes().Drop(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})

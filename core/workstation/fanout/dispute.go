@@ -16,8 +16,12 @@ import (
 // Undisputed is like AtPlane with abbreviations, but refuses a name that a link uses for another machine.
 func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client, word string) (wire.Machine, error) {
 	m, err := lookup.AtPlane(ctx, client, word, false)
-	if err != nil || m.Name != word {
+	if err != nil {
 		return m, err
+	}
+	if m.Name != word {
+		NoteFullName(c, word, lookup.Machine{ID: m.ID, Name: m.Name})
+		return m, nil
 	}
 	p, err := factory.Of(c).Plane()
 	if err != nil {

@@ -19,6 +19,21 @@ type Find func(ctx context.Context, c *command.Call, word string) (lookup.Machin
 // has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
 func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
+	m, err := findLinked(ctx, c, word)
+	if err == nil {
+		NoteFullName(c, word, m)
+	}
+	return m, err
+}
+
+// NoteFullName names the machine that a prefix stands for, before the command acts on it. JSON has the name anyway.
+func NoteFullName(c *command.Call, word string, m lookup.Machine) {
+	if word != m.Name && word != m.ID && !c.WantsJSON() {
+		c.Notef("fleet: %s stands for %s", word, m.Label())
+	}
+}
+
+func findLinked(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
 	p, err := fetchUnlessLinked(factory.Of(c), word)
 	if err != nil {
 		return lookup.Machine{}, err

@@ -39,5 +39,5 @@ func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bo
 		b.found, _ = p.Resolve(ctx, b.words)
 	}
 	m, ok := b.found[word]
-	return m, ok && (!exact || m.ID == word || m.Name == word)
+	return m, ok && standsFor(word, m, exact)
 }

@@ -3,11 +3,13 @@ package lookup
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -41,16 +43,16 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	}
 	var fit []wire.Machine
 	for _, m := range found.Machines {
-		if m.ID == word || m.Name == word || !exact && (strings.HasPrefix(m.ID, word) || strings.HasPrefix(m.Name, word)) {
+		if standsFor(word, m, exact) {
 			fit = append(fit, m)
 		}
 	}
-	switch len(fit) {
-	case 1:
+	switch {
+	case len(fit) == 1 && found.More == 0:
 		return fit[0], nil
-	case 0:
+	case len(fit) == 0:
 		err := NoMachine(word, found.Similar)
-		if len(found.Machines) > 0 {
+		if exact && slices.ContainsFunc(found.Machines, func(m wire.Machine) bool { return standsFor(word, m, false) }) {
 			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
 		}
 		return none, err
@@ -82,4 +84,12 @@ func DidYouMean(word string, names []string, then string) string {
 		return then
 	}
 	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
+}
+
+// standsFor reports whether a word names a machine. The plane matches every prefix, so its answer is not enough.
+func standsFor(word string, m wire.Machine, exact bool) bool {
+	if exact {
+		return m.ID == word || m.Name == word
+	}
+	return naming.Abbreviates(word, m.Name, m.ID)
 }

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // Links has the SSH destinations of machines.
@@ -195,7 +196,7 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 	matches := []func(*Link) bool{
 		func(l *Link) bool { return l.Machine == machine },
 		func(l *Link) bool { return l.Name == machine },
-		func(l *Link) bool { return strings.HasPrefix(l.Machine, machine) || strings.HasPrefix(l.Name, machine) },
+		func(l *Link) bool { return naming.Abbreviates(machine, l.Name, l.Machine) },
 	}
 	if exact {
 		matches = matches[:2]

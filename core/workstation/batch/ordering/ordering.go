@@ -81,8 +81,12 @@ func (o *Client) Close() {
 }
 
 // FindMachine is batch.Finder.FindMachine as a fanout.Find.
-func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) (lookup.Machine, error) {
-	return o.Finder.FindMachine(ctx, word)
+func (o *Client) FindMachine(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
+	m, err := o.Finder.FindMachine(ctx, word)
+	if err == nil {
+		fanout.NoteFullName(c, word, m)
+	}
+	return m, err
 }
 
 // Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
