@@ -4,9 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -93,7 +91,7 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 // Archive packs the entry of a machine under the name "as".
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
-	if _, err := os.Lstat(path); wire.CheckName(machine) != nil || errors.Is(err, fs.ErrNotExist) {
+	if wire.CheckName(machine) != nil || lacks(os.DirFS(string(d)), machine) {
 		return nil, fault.New(fault.NotFound, CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), NearMiss(machine, d.names()))
 	}
 	var archive boundedBuffer

@@ -3,8 +3,10 @@ package batch
 import (
 	"archive/tar"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -77,4 +79,21 @@ func entryFiles(archive []byte) (files []entryFile, _ error) {
 			files = append(files, entryFile{below, header.Linkname, string(content), header.Typeflag, header.Mode&0o100 != 0})
 		}
 	}
+}
+
+// lacks reports whether the directory has no entry with exactly this name. A disk that ignores case would open k1 for K1.
+func lacks(dir fs.FS, name string) bool {
+	if _, err := fs.Lstat(dir, name); err != nil {
+		return errors.Is(err, fs.ErrNotExist) // the caller reports any other error when it reads the entry
+	}
+	otherCase := strings.ToUpper(name)
+	if otherCase == name {
+		otherCase = strings.ToLower(name)
+	}
+	// Listing the directory for each of many machines is slow, so do it only if the disk may ignore case.
+	if _, err := fs.Lstat(dir, otherCase); err != nil || otherCase == name {
+		return false
+	}
+	entries, _ := fs.ReadDir(dir, ".")
+	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
 }

@@ -2,10 +2,12 @@ package batch
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -53,4 +55,20 @@ func FuzzEntryFiles(f *testing.F) {
 			t.Errorf("the entry takes %d bytes", size)
 		}
 	})
+}
+
+// caseBlind is a disk that ignores case. Its files have names in lower case.
+type caseBlind struct{ files fs.FS }
+
+func (d caseBlind) Open(name string) (fs.File, error) { return d.files.Open(strings.ToLower(name)) }
+
+func TestEntryNeedsExactNameOnAnyDisk(t *testing.T) {
+	files := fstest.MapFS{"k1": {}, "42": {}}
+	for _, disk := range []fs.FS{files, caseBlind{files}} {
+		for name, want := range map[string]bool{"k1": false, "K1": true, "k2": true, "42": false} {
+			if got := lacks(disk, name); got != want {
+				t.Errorf("%T lacks %s: %t", disk, name, got)
+			}
+		}
+	}
 }
