@@ -109,6 +109,9 @@ func TestAdviceFitsRightsOfCaller(t *testing.T) {
 func TestAdviceDestroysLastAndSaysSo(t *testing.T) {
 	for _, item := range everythingWrong(adviceAdmin, "").Items() {
 		for i, s := range item.Steps {
+			if strings.HasPrefix(s.Command, "fleet delete ") && s.Command != "fleet delete "+troubledID {
+				t.Errorf("%s does not name the machine by its ID: %s", item.Kind, s.Command)
+			}
 			destroys := containsAny(s.Command, " delete ", " rm ", " cancel ", " retire ", " lock ", "--exact", "--take-over")
 			if destroys && (s.Destroys == "" || s.Effect != remedy.Removes || i < len(item.Steps)-1) || containsAny(s.Text+s.Command, "release rm", "MACHINE") {
 				t.Errorf("%s: %+v", item.Kind, s)
@@ -179,9 +182,9 @@ func TestEveryCommandOfAdviceParses(t *testing.T) {
 }
 
 func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
-	f := &advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), Machines: map[string]wire.Machine{"box": {Name: "box", Presence: wire.Absent}}}
+	f := &advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), Machines: map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}}}
 	f.Team.FormerKeys = []team.FormerKey{{Maybe: []string{"box"}}}
-	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].Who == "" || steps[2].Command != "fleet delete box" {
+	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].Who == "" || steps[2].Command != "fleet delete "+troubledID {
 		t.Error(steps)
 	}
 }

@@ -91,6 +91,8 @@ type Options struct {
 	Replace bool
 	// IgnoreMissing lets UninstallHost succeed if the host has no agent. Its last step is then "find".
 	IgnoreMissing bool
+	// OnlyID, if set, makes UninstallHost refuse the agent of any other machine.
+	OnlyID string
 }
 
 // OpenAgent connects to agentd over an SSH connection.

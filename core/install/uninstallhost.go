@@ -15,6 +15,7 @@ type hostUninstaller struct {
 	env           *Env
 	conn          *ownedSSH
 	ignoreMissing bool
+	onlyID        string
 	scope         string // the only scope to search, or ""
 
 	// Set by "find".
@@ -26,10 +27,10 @@ type hostUninstaller struct {
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
-// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm, Scope and IgnoreMissing.
+// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm, Scope, OnlyID and IgnoreMissing.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
 	p := e.NewProgress(o.Host)
-	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope, ignoreMissing: o.IgnoreMissing}
+	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope, ignoreMissing: o.IgnoreMissing, onlyID: o.OnlyID}
 	defer op.close()
 	contact := firstContact{op.conn, o.Confirm, p.Doc}
 	err := p.Steps(ctx, []steps.NamedStep{
@@ -70,6 +71,9 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 	}
 	if op.was, err = op.inst.ReadAdmission(ctx); err != nil {
 		return false, "", err
+	}
+	if other := op.was.Machine; op.onlyID != "" && other != "" && other != op.onlyID {
+		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed, because the host now has the agent of %s, not that of %s", other, op.onlyID)
 	}
 	op.stays = op.whyRecordStays(ctx, op.was)
 	return false, op.inst.Dirs.Data, nil

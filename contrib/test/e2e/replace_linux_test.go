@@ -60,13 +60,17 @@ func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
 	install, replace := w.installArgs(h, "dana", "box"), w.installArgs(h, "dana", "box", "--replace")
 	uninstall := append([]string{"uninstall"}, w.dest(h, "dana")...)
 
-	old := w.install(h, "dana", "box").Machine.ID
+	old := w.install(h, "dana", "box", "--label", "role=web").Machine.ID
 	w.sh(h, "dana", wipe)
 	w.fails(0, old+" is also named box (account dana at dana@"+h.Addr(), install...)
 	w.fails(0, "is also named box", "transfer", old, "--to", "dana")
 	w.answers("Delete that machine", "no", 0, install...)
 	w.hasMachines(2)
-	w.fails(0, "deleted the old machine "+old, replace...)
+	_, hint, _ := strings.Cut(w.run("fleet", install...).err, "name and labels: fleet ")
+	hint, _, _ = strings.Cut(hint, "\n")
+	w.fails(0, "deleted the old machine "+old, strings.Fields(hint)...)
+	w.shows("box", "ls", "-l", "role=web")
+	w.fails(9, "nothing was removed", append(uninstall, "--only-id", old)...)
 	w.sh(h, "dana", wipe)
 	w.answers("Delete that machine", "yes", 0, install...)
 	w.hasMachines(1)

@@ -65,8 +65,8 @@ The script then begins with fleet login URL --key FILE, which asks nothing.
 ` + releasing.CatchUpHelp + `
 
 --replace moves a machine from another plane to this one. It also deletes your old machine
-of the same name, such as that of a wiped account. On a terminal, fleet asks first, except
-with --yes, --json or --hosts.
+of the same name, such as that of a reinstalled server, and gives its labels to the new one.
+On a terminal, fleet asks first, except with --yes, --json or --hosts.
 
 fleet help hosts explains --hosts, --signers, --proxy and --listen.`,
 		Max:        1,

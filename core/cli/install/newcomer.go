@@ -66,7 +66,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "an interrupted replacement has left an unused admission named %s", name).
 			WithHint("withdraw it, and then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
-	inherited, err := inheritedLabels(plane, taken[0].Machine, name)
+	inherited, err := inheritedLabels(plane.Plane, taken[0].Machine, name, plane.Call.Notef)
 	if err != nil {
 		return newcomer{}, err
 	}
@@ -94,8 +94,8 @@ func isSetting(key string) bool {
 
 // inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
 // them, so in a team they never come from the plane (R48).
-func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map[string]string, error) {
-	known, err := plane.Plane.Machines().Address(old.ID)
+func inheritedLabels(p *operator.Plane, old wire.Machine, name string, notef func(string, ...any)) (map[string]string, error) {
+	known, err := p.Machines().Address(old.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -106,14 +106,14 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, old.Labels)
-	if plane.Plane.Team().Mode().HasChain() {
-		entry, err := plane.Plane.Entries().Get(old.ID)
+	if p.Team().Mode().HasChain() {
+		entry, err := p.Entries().Get(old.ID)
 		if err != nil {
 			return nil, err
 		}
 		maps.DeleteFunc(labels, func(key, value string) bool { return entry.Labels[key] == value })
 		if len(labels) > 0 {
-			plane.Call.Notef("the new %s does not get these labels, which the team has not signed: %s", old.Name, view.Pairs(labels))
+			notef("the new %s does not get these labels, which the team has not signed: %s", old.Name, view.Pairs(labels))
 		}
 		clear(labels)
 		maps.Copy(labels, entry.Labels)

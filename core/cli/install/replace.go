@@ -3,16 +3,19 @@ package install
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
@@ -55,13 +58,17 @@ func newReplacer(c *command.Call, p *operator.Plane, client *planeclient.Client,
 // note.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range ask.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
-		replace := precedes(old, m, o)
+		replace := r.precedes(old, m, o)
 		if replace && r.ask != nil {
 			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane, so that the new one replaces it"); err != nil {
 				return err
 			}
 		} else if replace && !o.Replace {
-			notef("%s; to replace it with the new machine, run: fleet delete %s", old.String(), old.ID)
+			notef("%s", old.String())
+			if o.Host != "" {
+				notef("%s", remedy.Remove("to delete it, and give the new machine its name and labels", "install", m.ID, "--name", m.Name, "--replace").Sentence())
+			}
+			notef("%s", remedy.Remove("to delete it with its labels", "delete", old.ID).Sentence())
 			continue
 		}
 		if !replace {
@@ -69,11 +76,21 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 			continue
 		}
 		r.beforeDelete(ctx)
+		if o.Host != "" {
+			if err := r.inherit(ctx, m, old.Machine, o.Labels, notef); err != nil {
+				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)
+			}
+		}
 		if _, err := r.client.Delete(ctx, old.ID); err != nil {
 			return fmt.Errorf("%s is admitted, but fleet cannot delete the old machine %s: %w", m.ID, old.ID, err)
 		}
 		if err := r.plane.Machines().Forget(ctx, old.ID); err != nil {
 			return err
+		}
+		if o.Host != "" {
+			if err := r.plane.Changes().NoteName(m.ID, m.Name); err != nil {
+				return err
+			}
 		}
 		notef("deleted the old machine %s", old.ID)
 	}
@@ -82,12 +99,34 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 
 // precedes reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
 // machine that was approved by its code.
-func precedes(old ask.Namesake, m wire.Machine, o install.Options) bool {
-	if old.Owner != m.Owner {
-		return false
-	}
+func (r replacer) precedes(old ask.Namesake, m wire.Machine, o install.Options) bool {
+	isOwn := old.Owner == m.Owner
 	if l := old.Link; l != nil && o.Host != "" {
-		return l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope
+		mayDelete := isOwn || r.plane.Team() != nil // a colleague may have installed it
+		return mayDelete && l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope
 	}
-	return o.Name == m.Name && !install.Running(old.Machine)
+	return isOwn && o.Name == m.Name && !install.Running(old.Machine)
+}
+
+// inherit gives a reinstalled machine the labels of the old one, except those that it has or that the command gives. It comes
+// before the deletion, so that a repeated command still finds the labels.
+func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
+	labels, err := inheritedLabels(r.plane, old, m.Name, notef)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(labels, func(key, value string) bool {
+		own, has := m.Labels[key]
+		_, isGiven := given[key]
+		return isGiven || (has && own != value)
+	})
+	if len(labels) == 0 {
+		return nil
+	}
+	request := wire.LabelRequest{Set: labels}
+	if _, err := r.client.Label(ctx, m.ID, request); err != nil {
+		return err
+	}
+	notef("the new %s gets the labels %s", m.Name, view.Pairs(labels))
+	return r.plane.Changes().NoteLabels(m.ID, request)
 }

@@ -22,6 +22,7 @@ import (
 type uninstallOptions struct {
 	destination    env.Destination
 	scope          string
+	onlyID         string
 	acceptLostWork bool
 	orOrder        upkeep.Options
 }
@@ -38,7 +39,7 @@ func uninstallCommand(b env.Build) *command.Command {
 
 With HOST, fleet needs neither a link nor the plane, for example after fleet delete. The
 argument is a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you give an ssh flag,
---fingerprint, --trust or --scope.
+--fingerprint, --trust, --scope or --only-id.
 
 fleet refuses to uninstall a machine with workspaces or running sessions. Remove them
 with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
@@ -57,7 +58,8 @@ commands of running sessions continue, but nobody can reach them.
 
 // hostFlags returns the flags that apply only to a HOST.
 func (opts *uninstallOptions) hostFlags() command.Flags {
-	return opts.destination.Flags().With(env.ScopeFlag(&opts.scope))
+	return opts.destination.Flags().With(env.ScopeFlag(&opts.scope),
+		command.String(&opts.onlyID, "only-id", "", "with HOST, refuse unless the agent is that of the machine with this `ID`"))
 }
 
 // run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
@@ -111,7 +113,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
 		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
 		return err

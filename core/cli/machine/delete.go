@@ -89,6 +89,12 @@ func runDelete(ctx context.Context, c *command.Call) error {
 
 	deleted := slices.DeleteFunc(machines, d.stillExists)
 	unlinkErr := unlinkDeleted(ctx, plane, deleted)
+	for _, m := range deleted {
+		if next, found := successorOf(plane, m); found {
+			replaced[m.ID] = replaced[m.ID] || links[m.ID].Host == next.Host
+			unlinkErr = cmp.Or(unlinkErr, offerFreedName(plane, next))
+		}
+	}
 	if !c.WantsJSON() {
 		for _, m := range deleted {
 			if rows[m.ID].Admission != nil {
@@ -235,4 +241,19 @@ func howToUninstall(links map[string]operator.Link, id string, agent wire.Machin
 		return there + user + "; for a system service: " + system
 	}
 	return there + user
+}
+
+// successorOf returns the only remaining link with the name of a deleted machine.
+func successorOf(p *operator.Plane, deleted lookup.Machine) (next operator.Link, found bool) {
+	next, found, _ = p.Links().Find(deleted.Name, true)
+	return next, found && deleted.Name != "" && next.Machine != deleted.ID
+}
+
+// offerFreedName saves a link again if its machine has no name in the team, because the deleted machine had that name.
+func offerFreedName(p *operator.Plane, l operator.Link) error {
+	entry, err := p.Entries().Get(l.Machine)
+	if err != nil || entry.ID == "" || entry.Name != "" {
+		return err
+	}
+	return p.Changes().Note(operator.TeamChange{Kind: operator.ChangeLink, Subject: l.Machine})
 }

@@ -32,12 +32,13 @@ func Concerns(doc wire.Overview) []wire.Concern {
 type subject struct {
 	wire.Machine
 	arg  string // names it in a command
+	id   string // names it in a command that destroys something
 	who  string // the Step.Who for changing it
 	host string // its SSH destination, or ""
 }
 
 func (f *Facts) subjectAt(place wire.MachinePlace) subject {
-	m := subject{Machine: f.Machines[place.ID], arg: word(place.ID), host: f.Hosts[place.ID]}
+	m := subject{Machine: f.Machines[place.ID], arg: word(place.ID), id: word(place.ID), host: f.Hosts[place.ID]}
 	if f.Machines[place.Name].ID == place.ID {
 		m.arg = word(place.Name)
 	}
@@ -112,18 +113,19 @@ func (f *Facts) stepsFor(c wire.Concern, kind concernKind) []remedy.Step {
 	i := slices.IndexFunc(c.First, func(p wire.MachinePlace) bool { return f.Machines[p.ID].Presence == wire.Present })
 	m := f.subjectAt(c.First[max(i, 0)])
 	if reason := m.Lifecycle.Reason; reason != nil && *reason == wire.ReasonUninstall { // an older plane keeps its last blockers
-		remove := deletion(m.arg, m.who)
+		remove := deletion(m.arg, m.id, m.who)
 		remove.Text = "the agent of " + m.arg + " is uninstalled"
 		return []remedy.Step{remove}
 	}
 	if m.Presence == wire.Absent && c.Kind != wire.ConcernSilent && c.Kind != wire.ConcernDown {
-		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.who)}
+		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.id, m.who)}
 	}
 	return kind.steps(f, m)
 }
 
-func deletion(machine, who string) remedy.Step {
-	return remedy.Remove("if "+machine+" is gone for good", "delete", machine).By(who).
+// deletion names the machine by its ID, because a later machine can get the same name.
+func deletion(name, id, who string) remedy.Step {
+	return remedy.Remove("if "+name+" is gone for good", "delete", id).By(who).
 		Destroying("its labels, its waiting orders and its access; to return, it must join again")
 }
 
@@ -132,7 +134,7 @@ const furtherSilence = 30
 
 func (f *Facts) absent(m subject) (steps []remedy.Step) {
 	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced {
-		remove := deletion(m.arg, m.who)
+		remove := deletion(m.arg, m.id, m.who)
 		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
 	}
@@ -153,11 +155,11 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 		remedy.Fix("if it should be on, check its power and its network").By(atMachine),
 		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
 			Destroying(fmt.Sprintf("its alarm for every silence under %d days, until you remove the label", days)),
-		deletion(m.arg, m.who))
+		deletion(m.arg, m.id, m.who))
 }
 
 func (f *Facts) neverChecked(m subject) []remedy.Step {
-	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.arg).By(m.who).Destroying("its labels, its waiting orders and its right to join")
+	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).By(m.who).Destroying("its labels, its waiting orders and its right to join")
 	switch {
 	case m.Admission != nil && m.Admission.Expired:
 		remove.Text = "its admission has expired; before you admit it again"
@@ -204,7 +206,7 @@ func (f *Facts) blocked(m subject) (steps []remedy.Step) {
 func (f *Facts) cloned(m subject) []remedy.Step {
 	return []remedy.Step{remedy.Look("", "show", m.arg),
 		remedy.Fix("switch off the copy of " + m.arg + "'s disk").By(atMachine),
-		remedy.Remove("after that", "rotate", m.arg).By(m.who).Destroying("the access of the one that checks in second; it must join again")}
+		remedy.Remove("after that", "rotate", m.id).By(m.who).Destroying("the access of the one that checks in second; it must join again")}
 }
 
 func (f *Facts) failedUpdate(m subject) []remedy.Step {
@@ -285,7 +287,7 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		switch {
 		case o.Meeting:
 		case o.Code == wire.OrderSurvivors:
-			return append(steps, remedy.Remove("the agent cannot end the processes of "+o.ID+"; to reboot", "run", m.arg, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
+			return append(steps, remedy.Remove("the agent cannot end the processes of "+o.ID+"; to reboot", "run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
 				By(m.who).Destroying("the unfinished work of all that runs on "+m.arg))
 		case o.State != wire.OrderWaiting:
 			return append(steps, remedy.Fix("wait for "+o.ID+", which still runs"),

@@ -1,6 +1,7 @@
 package advice
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -93,7 +94,7 @@ func (f *Facts) joining() (items []Item) {
 	}
 	if names := f.Outdated.Admissions; len(names) > 0 {
 		items = append(items, about("outdated_admission", "with an outdated admission", names,
-			remedy.Remove("before you admit it again", "delete", word(names[0])).By(who).Destroying("its labels, its waiting orders and its admission")))
+			remedy.Remove("before you admit it again", "delete", word(cmp.Or(f.Machines[names[0]].ID, names[0]))).By(who).Destroying("its labels, its waiting orders and its admission")))
 	}
 	return items
 }

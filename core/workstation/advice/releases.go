@@ -166,7 +166,7 @@ func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
 	switch m.Obstacle.Code {
 	case batch.CodeWithheld:
 		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may have its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").By(who),
-			remedy.Remove("if it is not yours", "delete", word(m.Name)).By(who).Destroying("its labels and its access")}
+			remedy.Remove("if it is not yours", "delete", word(m.ID)).By(who).Destroying("its labels and its access")}
 	case batch.CodeNoEntry:
 		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that has them").By(who)}
 	default:

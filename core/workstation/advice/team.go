@@ -160,7 +160,7 @@ func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) 
 	}
 	for _, name := range names {
 		if m, isAway := f.away(name); isAway {
-			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it returns").By(atMachine), deletion(word(name), f.Caller.manager(m.Owner)))
+			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it returns").By(atMachine), deletion(word(name), word(m.ID), f.Caller.manager(m.Owner)))
 		}
 	}
 	return append(steps, remedy.Fix("after that, wait for the next check of each machine"))
@@ -269,7 +269,7 @@ func (f *Facts) differences() (items []Item) {
 		if m.Owner != f.Caller.Name || member != "" {
 			save.Who = cmp.Or(m.Owner, "its owner")
 		}
-		remove := deletion(m.arg, m.who)
+		remove := deletion(m.arg, m.id, m.who)
 		remove.Text = "only if that does not help"
 		names := namesOf(t.NotInTeam)
 		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))

@@ -227,6 +227,7 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 
 // UninstallAtHost returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
 // therefore keeps the machine record. The destination is written so that fleet cannot mistake it for a machine name.
+// The command refuses a later agent on the same host.
 func (l Link) UninstallAtHost() []string {
 	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
 	if l.Scope != "" {
@@ -234,7 +235,7 @@ func (l Link) UninstallAtHost() []string {
 	} else if !strings.ContainsAny(l.Host, "@:") {
 		args[2] = "ssh://" + l.Host
 	}
-	return args
+	return append(args, "--only-id", l.Machine)
 }
 
 // Has reports whether exactly one link has this name or ID.
