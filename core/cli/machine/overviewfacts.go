@@ -61,7 +61,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	if err := s.readTeam(ctx); err != nil {
 		return err
 	}
-	for _, read := range []func(context.Context){s.readMachines, s.readSecrets, s.readDepot, s.readReleases, s.readImages} {
+	for _, read := range []func(context.Context){s.readImages, s.readMachines, s.readSecrets, s.readDepot, s.readReleases} {
 		within, cancel := context.WithTimeout(ctx, partWithin)
 		read(within)
 		cancel()
@@ -128,6 +128,9 @@ func isInGit(dir string) bool {
 // readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
 func (s *survey) readMachines(ctx context.Context) {
 	words := s.Team.MachineWords()
+	if names := s.Outdated.Admissions; len(names) > 0 {
+		words = append(words, names[0])
+	}
 	s.Hosts = map[string]string{}
 	s.OpenOrders = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
