@@ -54,3 +54,14 @@ func TestFactsOutlastRestartButNotRollback(t *testing.T) { // R44
 		t.Errorf("an agent that reports no facts has %v", r.Told.Facts)
 	}
 }
+
+func TestUninstalledAgentLeavesNoBlocker(t *testing.T) {
+	drained := &wire.CheckReadiness{Blockers: []wire.Blocker{{Code: wire.CodeDraining, Severity: wire.SeverityBlock}}}
+	for reason, want := range map[string]int{wire.ReasonReboot: 1, wire.ReasonUninstall: 0} {
+		var r Row
+		r.copyReport(Check{}, &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}, Readiness: drained})
+		if len(r.Told.Blockers) != want {
+			t.Errorf("%s: got %v", reason, r.Told.Blockers)
+		}
+	}
+}
