@@ -30,12 +30,12 @@ func isLabelChange(arg string) bool {
 }
 
 func labelCommand(via reach.Reach) *command.Command {
-	catchUp := new(releasing.CatchUp)
+	catchUp := &releasing.CatchUp{ShowsPlan: true}
 	return &command.Command{
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp,
+		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp + " --dry-run shows which versions the labels would change.",
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
 		Run:     func(ctx context.Context, c *command.Call) error { return runLabel(ctx, c, via, catchUp) },
@@ -59,6 +59,12 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
 	if err != nil {
 		return err
+	}
+	if selection.DryRun {
+		catchUp.Assumed = &req
+		for _, m := range machines {
+			catchUp.Add(m.ID)
+		}
 	}
 	defer catchUp.Leave(ctx, c, via)
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}

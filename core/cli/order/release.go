@@ -2,14 +2,17 @@ package order
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
 )
@@ -19,7 +22,8 @@ const releaseHelp = `With --release, the team remembers the run, and machines th
 it (fleet help release). It selects only by names and by the labels that the team has signed. A
 version never changes, but giving it again adds entries of --each and missing orders. A new version
 without --each keeps the previous entries. In an upgraded team, the machines outside the selection
-keep their versions, unless you add --only.`
+keep their versions, unless you add --only. fleet first prints what changes on each machine, and
+--dry-run stops there. A limited key cannot publish a version that a member has taken back.`
 
 // releaseOptions holds --release and the flags that need it.
 type releaseOptions struct {
@@ -78,27 +82,61 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 		return err
 	}
 	draft.Job = job
+	client.Batches.DryRun = selection.DryRun
 	book, err := release.Open(ctx, client.Batches, draft.Name)
 	if err != nil {
 		return err
 	}
 	book.NoteLeftOut(ctx, draft.Name, draft.Machines)
-	if err := book.CheckDraft(ctx, draft); err != nil {
-		return err
-	}
-	effect, err := book.Preview(draft)
+	plan, err := book.PlanPublish(ctx, draft)
 	if err != nil {
 		return err
 	}
-	releasing.NoteEffect(c, wire.ReleaseMark{Name: draft.Name, Version: draft.Version}, effect)
+	releasing.Show(c, plan)
 	if selection.DryRun {
-		return selection.Each(ctx, c, effect.Machines, nil, nil)
+		return endDryRun(ctx, c, selection, plan)
 	}
-	sent, err := book.Publish(ctx, draft)
+	sent, err := plan.Apply(ctx)
 	if err != nil {
 		return err
 	}
 	return releasing.Follow(ctx, client, book, sent, releasing.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
+}
+
+// endDryRun gives a script one result for each selected machine, as the dry run of any fleet run does. A person has read the plan.
+func endDryRun(ctx context.Context, c *command.Call, selection *fanout.Selection, plan *release.Plan) error {
+	if command.IsTerminal(c.Stdout) && !c.WantsJSON() {
+		c.Notef("dry run, nothing was done")
+		return releasing.Foretell(plan)
+	}
+	var machines []lookup.Machine
+	outcomes := map[string]release.Outcome{}
+	for _, o := range plan.Outcomes {
+		if !o.Outside {
+			machines = append(machines, lookup.Machine{ID: o.ID, Name: o.Name})
+			outcomes[o.ID] = o
+		}
+	}
+	slices.SortStableFunc(machines, func(x, y lookup.Machine) int { return nameset.Compare(x.Name, y.Name) })
+	selection.Spec.Previews = true
+	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
+		o := outcomes[one.ID]
+		return previewOf(plan.Version.Name, o), o.Err
+	}
+	return selection.Each(ctx, c, machines, preview, nil)
+}
+
+func previewOf(name string, o release.Outcome) fanout.Outcome {
+	result := fanout.Outcome{Words: string(o.Action)}
+	if o.Action == release.Installs {
+		result.Words = "would " + runSpec.Does
+		result.Changes = []wire.FieldChange{{Field: "release." + name, From: o.From, To: o.To}}
+	}
+	result.Show = func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", o.Name, result.Words)
+		return err
+	}
+	return result
 }
 
 // retryRelease is fleet order retry for a batch of a release, which has everything in the depot.

@@ -3,25 +3,26 @@ package release
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/release"
 )
 
 type backOptions struct {
 	name, signKey string
-	dryRun        bool
 	window        batch.Window
 	selectOptions
-	releasing.Following
+	planOptions
 }
 
 func backCommand(via reach.Reach) *command.Command {
-	opts := &backOptions{Following: releasing.Following{Many: true}}
+	opts := new(backOptions)
+	opts.Many = true
 	return &command.Command{
 		Name:    "back",
 		Args:    "NAME [MACHINE…|SELECTOR]",
@@ -29,6 +30,10 @@ func backCommand(via reach.Reach) *command.Command {
 		Help: `The machines of the latest version or promotion return to the good version before it. Other rings
 stay as they are. With MACHINE or a selector, only those machines return. fleet asks for a
 selection if another ring has a later version, or is the only ring that fails its health check.
+
+If the latest version is not good, fleet cancels its waiting orders, and rolls back only the
+machines that may have begun it. That needs an upgraded team. A second command then goes one version
+further back, so it asks at a terminal and warns in a script.
 
 The earlier version gets a new number, so the machines run it again, with its files, pacing and
 window. In an upgraded team, each machine keeps its latest entry of --each. fleet never returns to
@@ -41,11 +46,8 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.name},
-		Flags: command.JSONFlags(true).With(opts.flags()...).With(
-			command.Bool(&opts.dryRun, "dry-run", "only say which machines would return to which version"),
-			command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
+		Flags: command.JSONFlags(true).With(opts.flags()...).With(opts.planFlags()...).With(
 			windowFlag(&opts.window),
-			fanout.GroupFlag(&opts.Group),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
@@ -66,23 +68,21 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err != nil {
 		return err
 	}
-	way, err := r.PlanBack(typed)
+	rollback, err := r.ChooseRollback(typed)
 	if err != nil {
 		return err
 	}
-	if opts.dryRun && c.WantsJSON() {
-		return c.Print(newChangeDoc(way.To.Mark(), true))
-	}
-	if opts.dryRun {
-		_, err := c.Stdout.Printf("would publish %s again, for %s\n", way.To.Mark(), way.For)
-		return err
-	}
-	if !c.WantsJSON() {
-		c.Notef("publishing %s again, for %s", way.To.Mark(), way.For)
-	}
-	sent, err := o.book.Back(ctx, r, way, opts.window)
+	o.client.Batches.DryRun = opts.dryRun
+	plan, err := o.book.PlanBack(ctx, r, rollback, opts.window)
 	if err != nil {
 		return err
 	}
-	return releasing.Follow(ctx, o.client, o.book, sent, opts.Following)
+	mark := rollback.To.Mark()
+	what := fmt.Sprintf("%s again, for %s", mark, plan.For)
+	head := headline{mark, "would publish " + what, "publishing " + what}
+	if !plan.Has(release.Installs, release.Skipped) {
+		what = fmt.Sprintf("%s at %s", rollback.For, mark)
+		head = headline{mark, "would keep " + what, "keeping " + what}
+	}
+	return opts.carryOut(ctx, c, o, plan, head)
 }

@@ -58,7 +58,7 @@ func runGet(ctx context.Context, c *command.Call, book *release.Book, r *release
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(newChangeDoc(mark, false))
+		return c.Print(newChangeDoc(mark))
 	}
 	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.dir)
 	return err

@@ -64,7 +64,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 		}
 	}
 	if c.WantsJSON() {
-		return c.Print(newChangeDoc(r.Mark(), false))
+		return c.Print(newChangeDoc(r.Mark()))
 	}
 	_, err = c.Stdout.Printf("%s\n", result)
 	return err

@@ -3,6 +3,7 @@ package release
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -14,27 +15,28 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 type promoteOptions struct {
 	version, signKey string
-	dryRun, withEach bool
+	withEach         bool
 	pacing           ordering.Pacing
 	window           batch.Window
 	selectOptions
-	releasing.Following
+	planOptions
 }
 
 func promoteCommand(via reach.Reach) *command.Command {
-	opts := &promoteOptions{Following: releasing.Following{Many: true}}
+	opts := new(promoteOptions)
+	opts.Many = true
 	return &command.Command{
 		Name:    "promote",
 		Args:    "NAME=VERSION [MACHINE…|SELECTOR]",
 		Summary: "give a good version to further machines",
 		Help: `fleet adds a selection to a good version: by default, the selections of the earlier versions. The
 version keeps its number, so its pilots run nothing, and pilots with a later version keep that
-version. Nothing is uploaded.
+version. Nothing is uploaded. If the default selection covers several rings, fleet asks at a
+terminal and warns in a script.
 
 A promotion has its own pacing, and the version's window unless you give --window. If the
 promotion fails, the version stays good for its pilots. fleet refuses a version whose health check
@@ -45,11 +47,8 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.version},
-		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), ordering.WindowFlags(&opts.window).For("the start")).With(
-			command.Bool(&opts.dryRun, "dry-run", "only say which machines would get the version"),
-			command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), ordering.WindowFlags(&opts.window).For("the start"), opts.planFlags()).With(
 			ordering.WithEachFlag(&opts.withEach),
-			fanout.GroupFlag(&opts.Group),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
@@ -72,29 +71,20 @@ func runPromote(ctx context.Context, c *command.Call, o opened, r *release.Relea
 	if err := cmp.Or(err, r.CheckExists()); err != nil {
 		return err
 	}
-	promotion, err := r.PlanPromotion(version, typed)
+	promotion, err := r.ChoosePromotion(version, typed)
 	if err != nil {
 		return err
 	}
 	mark := promotion.Version.Mark()
-	switch {
-	case c.WantsJSON() && opts.dryRun:
-		return c.Print(newChangeDoc(mark, true))
-	case c.WantsJSON():
-	case promotion.Done:
+	if promotion.Done && !c.WantsJSON() {
 		c.Notef("%s is already for %s; fleet release sync leaves missing orders", mark, promotion.For)
 		return nil
-	case opts.dryRun:
-		releasing.NoteEffect(c, mark, promotion.Effect)
-		_, err := c.Stdout.Printf("would promote %s to %s\n", mark, promotion.For)
-		return err
-	default:
-		c.Notef("promoting %s to %s", mark, promotion.For)
-		releasing.NoteEffect(c, mark, promotion.Effect)
 	}
-	sent, err := o.book.Promote(ctx, r, promotion, release.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
+	o.client.Batches.DryRun = opts.dryRun
+	plan, err := o.book.PlanPromote(ctx, r, promotion, release.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
 	if err != nil {
 		return err
 	}
-	return releasing.Follow(ctx, o.client, o.book, sent, opts.Following)
+	what := fmt.Sprintf("%s to %s", mark, promotion.For)
+	return opts.carryOut(ctx, c, o, plan, headline{mark, "would promote " + what, "promoting " + what})
 }

@@ -21,11 +21,12 @@ const schemaChange = "fleet.release/v1"
 type changeDoc struct {
 	Schema string `json:"schema"`
 	wire.ReleaseMark
-	DryRun bool `json:"dry_run,omitempty"`
+	DryRun bool             `json:"dry_run,omitempty"`
+	Plan   []release.Change `json:"plan,omitempty"` // only in a dry run
 }
 
-func newChangeDoc(mark wire.ReleaseMark, dryRun bool) changeDoc {
-	return changeDoc{schemaChange, mark, dryRun}
+func newChangeDoc(mark wire.ReleaseMark) changeDoc {
+	return changeDoc{Schema: schemaChange, ReleaseMark: mark}
 }
 
 // changeOptions holds the flags of fleet release rm and keep.
@@ -79,7 +80,7 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 		follow.NoteFailure(c, m.Label(), m.Err)
 	}
 	if c.WantsJSON() {
-		err = c.Print(newChangeDoc(sent.Version, false))
+		err = c.Print(newChangeDoc(sent.Version))
 	} else {
 		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, view.Count(told, "machine has", "machines have"))
 	}

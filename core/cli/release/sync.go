@@ -22,6 +22,12 @@ type syncDoc struct {
 	Schema string         `json:"schema"`
 	DryRun bool           `json:"dry_run"`
 	Steps  []release.Step `json:"steps"`
+	Plans  []syncPlan     `json:"plans,omitempty"`
+}
+
+type syncPlan struct {
+	Release string           `json:"release"`
+	Plan    []release.Change `json:"plan"`
 }
 
 type syncOptions struct {
@@ -29,6 +35,7 @@ type syncOptions struct {
 	again   []string
 	each    string
 	eachSet bool
+	dryRun  bool
 	signKey string
 }
 
@@ -59,7 +66,7 @@ signs orders, so it needs the key of a full member there.
 The exit code is 3 if a release is held or undecided, or if a machine cannot get its order.`,
 		Max: -1,
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.DryRun, "dry-run", "only say which orders are missing"),
+			command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
 			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
 			command.Bool(&opts.AcceptGap, "accept-gap", "go on without the versions that the depot has lost"),
 			command.Strings(&opts.again, "again", "install the version once more on these `MACHINES`: names, or a selector such as site=moor"),
@@ -86,7 +93,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			if err := checkWindow(opts.Window); err != nil {
 				return err
 			}
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runSync(ctx, c, o.book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runSync(ctx, c, o, opts) })
 		},
 	}
 }
@@ -111,14 +118,20 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	return nil
 }
 
-func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syncOptions) error {
-	steps, err := book.Sync(ctx, opts.Sync)
+func runSync(ctx context.Context, c *command.Call, o opened, opts *syncOptions) error {
+	o.client.Batches.DryRun = opts.dryRun
+	var plans []syncPlan
+	opts.Show = func(plan *release.Plan) {
+		releasing.ShowSync(c, plan, opts.dryRun)
+		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
+	}
+	steps, err := o.book.Sync(ctx, opts.Sync)
 	if err != nil && len(steps) == 0 {
 		return err
 	}
 	if !c.WantsJSON() {
-		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
-	} else if err := c.Print(syncDoc{schemaSync, opts.DryRun, steps}); err != nil {
+		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.dryRun, Withheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
+	} else if err := c.Print(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}
 	switch {

@@ -42,6 +42,10 @@ type Client struct {
 	WarnsOfKey bool
 	// Urgent is set by a command that must work on a full depot: see depot.Need.
 	Urgent bool
+	// DryRun is set by a command that only plans. Prepare then removes nothing.
+	DryRun bool
+	// AssumedLabels replaces the signed labels of the machines with these IDs, in a dry run of fleet label.
+	AssumedLabels map[string]map[string]string
 
 	room     depot.Reservation // the last one that was made, or nil
 	roomNeed depot.Need

@@ -137,7 +137,7 @@ func (p *Plan) addEach() {
 		if a.job.Each == nil {
 			continue
 		}
-		to, err := ReceiverOf(p.by.Plane, a.Machine, a.address, a.job.WithEach)
+		to, err := p.by.ReceiverOf(a.Machine, a.address, a.job.WithEach)
 		if err == nil {
 			a.each, err = a.job.Each(to)
 		}
@@ -149,6 +149,7 @@ func (p *Plan) addEach() {
 	nameInHints(withheld)
 	if len(withheld) < len(p.Addressees) {
 		p.Addressees = slices.DeleteFunc(p.Addressees, func(a *Addressee) bool { return a.Err != nil && fault.Of(a.Err).Code == CodeWithheld })
+		p.Withheld = slices.Clone(withheld)
 		noteWithheld(p.by.Progress, withheld)
 	}
 }
@@ -198,7 +199,8 @@ func noteWithheld(progress Printer, addressees []*Addressee) {
 }
 
 // ReceiverOf returns an error if a machine must get no entry, because somebody else could be in its place.
-func ReceiverOf(p *operator.Plane, m lookup.Machine, address order.Address, withEach bool) (EachReceiver, error) {
+func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bool) (EachReceiver, error) {
+	p := c.Plane
 	to := EachReceiver{Address: address}
 	var err error
 	if to.Name, err = knownName(p, m); err != nil {
@@ -207,6 +209,9 @@ func ReceiverOf(p *operator.Plane, m lookup.Machine, address order.Address, with
 	entry, err := p.Entries().Get(m.ID)
 	if err != nil {
 		return to, err
+	}
+	if labels, assumed := c.AssumedLabels[m.ID]; assumed {
+		entry.Labels = labels
 	}
 	if _, unconfirmed := entry.Labels[naming.UnconfirmedLabel]; unconfirmed {
 		return to, fault.New(fault.Refused, CodeWithheld, "no order, because --each needs a machine that is confirmed").

@@ -92,6 +92,8 @@ type Plan struct {
 	// Addressees has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
 	// without an address, and Send for the others.
 	Addressees []*Addressee
+	// Withheld has the machines that have left Addressees, because they must not get their entries of --each yet.
+	Withheld []*Addressee
 
 	by         *Client
 	request    Request
@@ -105,11 +107,8 @@ type Plan struct {
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
 // the request. It first removes old local records, and files that no order needs.
 func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
-	if err := c.Store.dirs.Sweep(time.Now()); err != nil {
-		c.Progress.Verbosef("cannot remove the saved commands of old orders: %v", err)
-	}
-	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.carriesFiles() }) {
-		c.TryToFree(ctx, "")
+	if !c.DryRun {
+		c.cleanUpFor(ctx, r)
 	}
 	if err := c.checkDepot(r.Jobs); err != nil {
 		return nil, err
@@ -137,6 +136,26 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	}
 	p.addEach()
 	return p, nil
+}
+
+func (c *Client) cleanUpFor(ctx context.Context, r Request) {
+	if err := c.Store.dirs.Sweep(time.Now()); err != nil {
+		c.Progress.Verbosef("cannot remove the saved commands of old orders: %v", err)
+	}
+	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.carriesFiles() }) {
+		c.TryToFree(ctx, "")
+	}
+}
+
+// Check returns an error if Send would find an order invalid, such as one that is too large.
+func (p *Plan) Check() error {
+	now := time.Now().UTC().Truncate(time.Millisecond)
+	for _, a := range withoutError(p.Addressees) {
+		if err := orderFor(a, p.request.Round, now).Check(); err != nil {
+			return fault.Usagef("%w", err)
+		}
+	}
+	return nil
 }
 
 // Send signs the orders and submits them. If it returns an error, nothing was submitted.

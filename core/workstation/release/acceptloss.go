@@ -34,7 +34,7 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	for _, r := range b.releases {
 		switch missing := r.checkComplete(); {
 		case r.rings && r.CheckExists() == nil:
-			if err := b.acceptLoss(ctx, r, backupAt.UnixMilli(), false); err != nil {
+			if err := b.acceptLoss(ctx, r, backupAt.UnixMilli()); err != nil {
 				return err
 			}
 			accepted = true
@@ -50,14 +50,14 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 
 // acceptGap closes all gaps of a release. It writes an index even if this computer sees no gap, because a job may know a
 // lost revision that nobody else has seen.
-func (b *Book) acceptGap(ctx context.Context, r *Release, dryRun bool) error {
+func (b *Book) acceptGap(ctx context.Context, r *Release) error {
 	if !r.rings {
 		return fault.Of(r.requireRings("fleet release sync --accept-gap")).WithSteps(remedy.Fix(republishHint))
 	}
 	if r.CheckExists() != nil {
 		b.client.Progress.Notef("The depot has no version of %s. If the name is mistyped, fleet release ls shows the right one.", r.Name)
 	}
-	if err := b.acceptLoss(ctx, r, 0, dryRun); err != nil || dryRun {
+	if err := b.acceptLoss(ctx, r, 0); err != nil || b.client.DryRun {
 		return err
 	}
 	b.client.Progress.Notef(forgottenNote)
@@ -65,7 +65,7 @@ func (b *Book) acceptGap(ctx context.Context, r *Release, dryRun bool) error {
 }
 
 // acceptLoss closes the gaps whose numbers are at least "from".
-func (b *Book) acceptLoss(ctx context.Context, r *Release, from int64, dryRun bool) error {
+func (b *Book) acceptLoss(ctx context.Context, r *Release, from int64) error {
 	if err := cmp.Or(b.shelf.requireFull(r, "--accept-gap"), b.shelf.checkMaySeal(ctx)); err != nil { // an old list also explains a gap
 		return err
 	}
@@ -73,7 +73,7 @@ func (b *Book) acceptLoss(ctx context.Context, r *Release, from int64, dryRun bo
 		b.client.Progress.Notef("%s", line)
 	}
 	index := r.indexWithoutGaps(b.shelf.header(kindIndex, r.Name, r.nextNumber(time.Now())), from)
-	if !dryRun {
+	if !b.client.DryRun {
 		if err := writeDocument(ctx, b.shelf, r, index, "that "+r.Name+" goes on from what the depot has"); err != nil {
 			return err
 		}

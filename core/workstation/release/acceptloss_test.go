@@ -62,13 +62,13 @@ func TestMachineKeepsLostVersion(t *testing.T) { // R53
 
 func TestOnlyNamedMachineLeavesLostVersion(t *testing.T) { // R53
 	r, _ := afterLoss("v4 good role=kiosk", "v5 good role=kiosk")
-	if _, err := r.PlanBack(nil); codeOf(err) != "usage" {
+	if _, err := r.ChooseRollback(nil); codeOf(err) != "usage" {
 		t.Errorf("without a selection: %v", err)
 	}
 	if _, err := r.chooseAgain(Selection{Names: []string{"pilot"}}, false); codeOf(err) != CodeMissing {
 		t.Errorf("--again: %v", err)
 	}
-	if rollback, err := r.PlanBack(&Selection{Names: []string{"pilot"}}); err != nil || rollback.To.Version != "v5" {
+	if rollback, err := r.ChooseRollback(&Selection{Names: []string{"pilot"}}); err != nil || rollback.To.Version != "v5" {
 		t.Errorf("the rollback is %+v, %v", rollback.To, err)
 	}
 }
@@ -107,7 +107,7 @@ func TestLostBackCanBeRepeated(t *testing.T) { // R53
 	for _, revisions := range []string{stableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", stableAndBeta + ";v6 failed ring=beta"} {
 		r, pilot := afterLoss(strings.Split(revisions, ";")...)
 		pilot.report.Has[0].Version = "v4"
-		rollback, err := r.PlanBack(&Selection{Selector: "ring=beta"})
+		rollback, err := r.ChooseRollback(&Selection{Selector: "ring=beta"})
 		if err != nil || rollback.To.Version != "v4" || rollback.from != r.revision(2) {
 			t.Errorf("%s: the rollback is %+v, %v", revisions, rollback.To, err)
 		}
@@ -129,10 +129,10 @@ func TestMachineWithOnlyLostVersionIsListed(t *testing.T) {
 	if sum := summaryOf(t, r); sum.Counts.Ahead != 1 || len(sum.Machines) != 3 || sum.Problem != nil {
 		t.Errorf("the summary is %+v", sum)
 	}
-	if _, err := r.PlanBack(nil); err == nil || strings.Contains(fault.Of(err).Hint, "back till pilot") {
+	if _, err := r.ChooseRollback(nil); err == nil || strings.Contains(fault.Of(err).Hint, "back till pilot") {
 		t.Errorf("without a selection: %#v", err)
 	}
-	if _, err := r.PlanBack(&Selection{Names: []string{"pilot"}}); codeOf(err) != CodeMissing {
+	if _, err := r.ChooseRollback(&Selection{Names: []string{"pilot"}}); codeOf(err) != CodeMissing {
 		t.Errorf("by name: %v", err)
 	}
 }

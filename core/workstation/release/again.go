@@ -35,7 +35,7 @@ func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
 		if m.lost {
 			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.label(), view.Clean(m.has.String()))
 		}
-		if err := b.withdraw(ctx, m.machine, m.waitingFor(r.Name), opts.DryRun); err != nil {
+		if err := b.withdraw(ctx, m.machine, m.waitingFor(r.Name)); err != nil {
 			return err
 		}
 	}
@@ -110,7 +110,7 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 	revision.setID = setID{revision.Number, first.EachName, revision.signer}
 	set := b.sender.entriesOf(r, revision)
 	set.entries, set.newEntries = entries, maps.Clone(entries)
-	if opts.DryRun {
+	if b.client.DryRun {
 		r.revisions = slices.Insert(r.revisions, 0, revision)
 		b.noteEntries(r, "would replace", changed, same)
 		return nil

@@ -21,19 +21,19 @@ type Rollback struct {
 	from *Revision
 }
 
-// PlanBack decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
+// ChooseRollback decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
 // of the latest version or promotion, unless that would be a guess.
-func (r *Release) PlanBack(typed *Selection) (Rollback, error) {
-	rollback, err := r.planBack(typed)
+func (r *Release) ChooseRollback(typed *Selection) (Rollback, error) {
+	rollback, err := r.chooseRollback(typed)
 	if err == nil && typed == nil {
 		err = cmp.Or(r.checkLatestNotLost(rollback), r.checkOneSuspect(rollback.from))
 	}
 	return rollback, err
 }
 
-// planBack chooses the last good version that selected all the machines. It skips versions that were taken back, so that a
+// chooseRollback chooses the last good version that selected all the machines. It skips versions that were taken back, so that a
 // second rollback does not undo the first.
-func (r *Release) planBack(typed *Selection) (Rollback, error) {
+func (r *Release) chooseRollback(typed *Selection) (Rollback, error) {
 	if err := r.checkComplete(); err != nil {
 		return Rollback{}, err
 	}
@@ -47,7 +47,7 @@ func (r *Release) planBack(typed *Selection) (Rollback, error) {
 		hasRing = true
 		rollback.from, rollback.For, err = r.narrowBack(*typed)
 	} else if hasRing {
-		rollback.For = r.ringOf(rollback.from)
+		rollback.For = r.ringOf(cmp.Or(r.abortedBy(rollback.from), rollback.from))
 	}
 	var machines []*machine
 	if err == nil && hasRing {
@@ -76,7 +76,15 @@ func (r *Release) ringOf(v *Revision) Selection {
 	machines, _ := ring.choose(r.machines) // setBody has parsed each part
 	pilots := keep(machines, func(m *machine) bool {
 		target := all.assign(m).target
-		return target != nil && target != v && (target.Mark().Number > v.Mark().Number || target.Mark() == v.Mark() && target.state != v.state)
+		switch {
+		case target == nil, target == v:
+			return false
+		case target.Aborts == v.Number, target.restores(v): // the machine has only returned from an aborted version
+			return false
+		case target.Mark() == v.Mark():
+			return target.state != v.state
+		}
+		return target.Mark().Number > v.Mark().Number
 	})
 	return ring.without(labelsOf(pilots))
 }
@@ -104,12 +112,18 @@ func (r *Release) narrowBack(typed Selection) (from *Revision, _ Selection, _ er
 			return nil, typed, leaves.unreadable
 		}
 		parts = anyOf(append(parts, leaves.Selection().parts()...)).parts()
+		if target := all.assign(m).target; target != nil && r.isRolledBack(leaves) {
+			leaves = target // the machine needed no order in that rollback
+		}
 		if has := r.revision(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
 		} else if r.keepsLost(m, leaves) && !repeatsBack {
 			leaves = r.lostVersionOf(m)
 		}
-		if from != nil && from.Mark() != leaves.Mark() {
+		if from != nil && leaves.restores(from) {
+			continue
+		}
+		if from != nil && from.Mark() != leaves.Mark() && !from.restores(leaves) {
 			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].label(), from.Version, m.label(), leaves.Version).
 				WithSteps(remedy.Look("select the machines of one version; to see them", "release", "ls", r.Name))
 		}
@@ -181,24 +195,43 @@ func (r *Release) before(from *Revision, machines []*machine) (*Revision, error)
 	return v, r.checkFiles(v)
 }
 
-// Back publishes a result of PlanBack under a new number. A typed window counts only for the first orders.
-func (b *Book) Back(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (Sent, error) {
+// PlanBack plans a result of ChooseRollback. A typed window counts only for the first orders.
+func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (plan *Plan, err error) {
 	if err := b.shelf.requireFull(r, "fleet release back"); err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	b.client.Urgent = true
+	switch {
+	case r.canAbort(rollback):
+		plan, err = b.planAbort(ctx, r, rollback, window)
+	case isGood(rollback.from):
+		plan, err = b.planReturn(ctx, r, rollback, window, 0)
+	default: // if the command repeats an unfinished rollback, the new rollback takes its place
+		plan, err = b.planReturn(ctx, r, rollback, window, rollback.from.Aborts)
+	}
+	if err != nil {
+		return nil, err
+	}
+	plan.Doubt = r.doubtSecondRollback(rollback)
+	plan.addOthers(r)
+	return plan, nil
+}
+
+// planReturn plans to publish the earlier version under a new number. See memberFields for "aborts".
+func (b *Book) planReturn(ctx context.Context, r *Release, rollback Rollback, window batch.Window, aborts int64) (*Plan, error) {
 	previous := rollback.To
 	work := *previous.body
 	work.Machines = rollback.For
 	v, err := b.sender.newVersion(ctx, r, previous.Version, &work)
 	if err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	v.Files, v.setID = previous.Files, previous.setID
 	v.Reach = cmp.Or(previous.base, previous).Reach
 	if previous.author() != v.signer {
 		v.Author = previous.author()
 	}
+	v.Aborts = aborts
 	v.TakesBack = max(rollback.from.TakesBack, previous.TakesBack)
 	if rollback.from.hidesEarlier() {
 		v.TakesBack = rollback.from.Mark().Number
@@ -206,7 +239,7 @@ func (b *Book) Back(ctx context.Context, r *Release, rollback Rollback, window b
 	d := newDelivery(v, keep(r.machines, r.withinReach(v, v.selects)))
 	d.renewExpiry(time.Now())
 	if err := b.sender.chooseWindow(d, window); err != nil {
-		return Sent{}, err
+		return nil, err
 	}
-	return b.sender.publish(ctx, r, d)
+	return b.sender.planRevision(ctx, r, d)
 }

@@ -36,7 +36,7 @@ func (r *Release) hintBack(v *Revision) *BackHint {
 		typed = nil
 		args = args[:1]
 	}
-	rollback, err := r.planBack(typed)
+	rollback, err := r.chooseRollback(typed)
 	if err != nil || len(machines) == 0 || rollback.from.Mark() != v.Mark() {
 		return nil
 	}

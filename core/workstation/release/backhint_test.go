@@ -39,7 +39,7 @@ func TestBackDoesNotGuessBetweenTwoVersions(t *testing.T) { // R53
 		{stableAndBeta + ";v7 good ring=beta;v8 failed ring=beta;v5 good role=kiosk promotion", "pilot", []string{beta, stable}},
 		{stableAndBeta + ";v7 good ring=beta;v8 unproven ring=beta;v5 good role=kiosk promotion", "pilot", []string{stable}},
 	} {
-		_, err := installedRelease(c.revisions, c.unhealthy).PlanBack(nil)
+		_, err := installedRelease(c.revisions, c.unhealthy).ChooseRollback(nil)
 		var hints []string
 		if err != nil {
 			hints = regexp.MustCompile("fleet release back.*").FindAllString(fault.Of(err).Hint, -1)
@@ -78,9 +78,9 @@ func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
 		unhealthy, code string
 		warnings        int
 	}{{"pilot", "", 0}, {"office", "", 1}, {"stable office", "version_not_good", 0}} {
-		p, err := installedRelease("v4 good role=kiosk;v5 good site=north", c.unhealthy).PlanPromotion("v5", nil)
-		if codeOf(err) != c.code || len(p.Effect.Notes) != c.warnings {
-			t.Errorf("%+v: got %q, %v", c, p.Effect.Notes, err)
+		p, err := installedRelease("v4 good role=kiosk;v5 good site=north", c.unhealthy).ChoosePromotion("v5", nil)
+		if codeOf(err) != c.code || len(p.warnings) != c.warnings {
+			t.Errorf("%+v: got %q, %v", c, p.warnings, err)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
 func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 	r := installedRelease(stableAndBeta, "pilot")
 	r.machines[1].report.Repeats = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
-	if _, err := r.PlanPromotion("v5", nil); codeOf(err) != "version_not_good" {
+	if _, err := r.ChoosePromotion("v5", nil); codeOf(err) != "version_not_good" {
 		t.Errorf("the promotion gets %v", err)
 	}
 	var sum Summary

@@ -80,8 +80,7 @@ func (d *delivery) suitNewcomers() {
 // roundFor returns the round for further orders in a batch. New machines join a running round. All other orders begin a new
 // round.
 func roundFor(live *wire.Batch, members map[string]bool, machines []*machine) int {
-	goesOn := live.State == wire.BatchActive || live.State == wire.BatchPaused
-	if goesOn && !slices.ContainsFunc(machines, func(m *machine) bool { return members[m.ID] }) {
+	if isRunning(live) && !slices.ContainsFunc(machines, func(m *machine) bool { return members[m.ID] }) {
 		return live.Round
 	}
 	return live.Round + 1
@@ -97,4 +96,18 @@ func labelsOf(machines []*machine) (names []string) {
 		names = append(names, m.label())
 	}
 	return names
+}
+
+func (d *delivery) action() Action {
+	switch {
+	case d.version.removes():
+		return Leaves
+	case d.repeats && d.body.Env[wire.AgainVariable] == "":
+		return RenewsCheck
+	}
+	return Installs
+}
+
+func isRunning(live *wire.Batch) bool {
+	return live.State == wire.BatchActive || live.State == wire.BatchPaused
 }

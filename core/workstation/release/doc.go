@@ -83,7 +83,8 @@
 // A command goes through three steps. Open reads, opens and judges everything but the entries (read.go). The methods of
 // Release then decide, from that data alone: whether a version is good (verdict.go), what a key may do (rights.go), and
 // which machine gets which version (syncplan.go, repeat.go, retry.go, promote.go, back.go, leave.go). Their result is a
-// delivery, which the sender signs and submits (send.go, newversion.go).
+// delivery. The sender checks its orders, and returns a Plan that accounts for each machine (plan.go). A dry run ends
+// there. Applying the plan signs and submits those orders (send.go, newversion.go, syncrun.go).
 //
 // The package must not know command lines. Package releasing connects it to them.
 package release

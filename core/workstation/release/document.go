@@ -125,6 +125,9 @@ type versionDoc struct {
 type memberFields struct {
 	// TakesBack is the number of the good version that fleet release back has left, or 0.
 	TakesBack int64 `json:"takes_back,omitempty"`
+	// Aborts is the number of the bad revision whose rollout this rollback ends, or 0. The rollback then selects only the
+	// machines that may have begun that revision.
+	Aborts int64 `json:"aborts,omitempty"`
 	// Author is the key that wrote the work, if that is not the signer.
 	Author string `json:"author,omitempty"`
 	// Reach is the key that first wrote the work, if that is not the author. Its --on still limits the version.
@@ -169,6 +172,8 @@ type verdictDoc struct {
 	At    time.Time `json:"at"`
 	// Decided means that a member keeps the version good, although the plane has closed this round of its batch.
 	Decided bool `json:"decided,omitempty"`
+	// Aborted means that a member has taken the version back with fleet release back.
+	Aborted bool `json:"aborted,omitempty"`
 	// Results has the evidence. A job's verdict counts only as far as they prove it.
 	Results []signedResult `json:"results,omitempty"`
 }

@@ -141,7 +141,7 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		if err != nil {
 			continue
 		}
-		to, err := batch.ReceiverOf(p, lookup.Machine{ID: m.ID, Name: m.Name}, address, false)
+		to, err := s.client.ReceiverOf(lookup.Machine{ID: m.ID, Name: m.Name}, address, false)
 		if err != nil {
 			continue
 		}

@@ -127,7 +127,7 @@ func (b *Book) adopt(ctx context.Context, r *Release, revisions []*Revision, lea
 	}
 	for _, m := range fresh.Release(r.Name).machines {
 		waiting := slices.DeleteFunc(m.waitingFor(r.Name), func(o wire.OrderRecord) bool { return !isKept(o) })
-		if err := fresh.withdraw(ctx, m, waiting, false); err != nil { // they name the former author
+		if err := fresh.withdraw(ctx, m, waiting); err != nil { // they name the former author
 			return nil, err
 		}
 		m.expire(func(o wire.OrderRecord) bool {
@@ -153,6 +153,7 @@ func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Revision, change
 		if old.doc.State == v.state && r.trustOf(old.signer) == full && !slices.Contains(leaving, old.signer) {
 			return nil
 		}
+		doc.Aborted = v.isAborted()
 		doc.Decided = old.doc.Decided && isGood(v)
 	} else if !changesAuthor {
 		return nil

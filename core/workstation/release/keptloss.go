@@ -146,7 +146,7 @@ func (r *Release) findLostBack(machines []machineState) *LostBack {
 
 // hintBackByName returns nil if these machines have no common rollback.
 func (r *Release) hintBackByName(names ...string) *BackHint {
-	rollback, err := r.planBack(&Selection{Names: names})
+	rollback, err := r.chooseRollback(&Selection{Names: names})
 	if err != nil {
 		return nil
 	}

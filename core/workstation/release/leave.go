@@ -55,53 +55,56 @@ func (r *Release) planDepartures(opts Sync) (list []departure) {
 	return list
 }
 
-// leave carries out planDepartures. The order to forget a release has the number of the installed version, so that the
-// machine accepts that version again if it rejoins.
-func (b *Book) leave(ctx context.Context, r *Release, opts Sync) (steps []Step, _ error) {
-	var cancelled []string
+// planLeaving adds the result of planDepartures to a sync. The order to forget a release has the number of the installed
+// version, so that the machine accepts that version again if it rejoins.
+func (s *syncRun) planLeaving(ctx context.Context) error {
+	r := s.release
 	forgetting := map[int64][]*machine{}
-	for _, d := range r.planDepartures(opts) {
-		row, err := b.client.Client.Machine(ctx, d.ID)
+	for _, d := range r.planDepartures(s.opts) {
+		row, err := s.client.Client.Machine(ctx, d.ID)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		atPlane := *d.machine
-		atPlane.Name, atPlane.Labels = row.Name, row.Labels
+		atPlane.Name = row.Name
+		atPlane.Labels = relabelled(row.Labels, s.opts.Relabel)
 		if all := r.candidates(); all.assign(&atPlane) != all.assign(d.machine) {
 			continue // a colleague may have changed the entry, and this computer lacks the change
 		}
 		if len(d.cancels) > 0 {
-			cancelled = append(cancelled, d.label())
-		}
-		if err := b.withdraw(ctx, d.machine, d.cancels, opts.DryRun); err != nil {
-			return nil, err
+			s.departures = append(s.departures, d)
+			s.plan.addCancellations(d.machine, d.cancels)
+			d.assumeCancelled(d.cancels...)
 		}
 		switch number := d.has(r.Name).Number; {
 		case d.forgets && d.report.Rings && r.planeHasRings:
 			forgetting[number] = append(forgetting[number], d.machine)
-		case d.forgets && (opts.Only != nil || opts.DryRun): // cron would repeat this for ever
-			b.client.Progress.Notef("fleet: %s keeps the check of %s, because its agent or the plane is too old; after the update, run: fleet release sync", d.label(), r.Name)
+		case d.forgets && (s.opts.Only != nil || s.client.DryRun): // cron would repeat this for ever
+			s.client.Progress.Notef("fleet: %s keeps the check of %s, because its agent or the plane is too old; after the update, run: fleet release sync", d.label(), r.Name)
 		}
-	}
-	if len(cancelled) > 0 {
-		steps = append(steps, Step{Release: r.Name, Machines: []string{}, Cancelled: cancelled})
 	}
 	for _, number := range slices.Sorted(maps.Keys(forgetting)) {
-		d := newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", forgetting[number], time.Now())
-		step, err := b.sender.sendStep(ctx, r, d, opts.DryRun)
-		if err != nil {
-			return steps, err
+		if err := s.add(ctx, newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", forgetting[number], time.Now())); err != nil {
+			return err
 		}
-		steps = append(steps, step)
 	}
-	return steps, nil
+	return nil
+}
+
+// leave is a sync that only takes machines out of a release.
+func (b *Book) leave(ctx context.Context, r *Release, opts Sync) ([]Step, error) {
+	s := b.newSyncRun(r, opts)
+	if err := s.planLeaving(ctx); err != nil {
+		return nil, err
+	}
+	return s.apply(ctx)
 }
 
 // withdraw cancels waiting orders of a machine. The rest of the command sees them as expired, and so renews those that
 // the machine still needs.
-func (b *Book) withdraw(ctx context.Context, m *machine, orders []wire.OrderRecord, dryRun bool) error {
+func (b *Book) withdraw(ctx context.Context, m *machine, orders []wire.OrderRecord) error {
 	for _, o := range orders {
-		if !dryRun {
+		if !b.client.DryRun {
 			_, err := b.client.Results.CancelOrder(ctx, m.ID, o.ID)
 			if batch.IsConflict(err) { // the machine has just claimed it
 				continue
@@ -110,7 +113,7 @@ func (b *Book) withdraw(ctx context.Context, m *machine, orders []wire.OrderReco
 				return err
 			}
 		}
-		m.expire(func(other wire.OrderRecord) bool { return other.ID == o.ID })
+		m.assumeCancelled(o)
 	}
 	return nil
 }
@@ -123,5 +126,12 @@ func (m *machine) expire(wanted func(wire.OrderRecord) bool) {
 				orders[i].State, orders[i].Code = wire.OrderExpired, ""
 			}
 		}
+	}
+}
+
+// assumeCancelled lets the rest of the command plan without these orders.
+func (m *machine) assumeCancelled(orders ...wire.OrderRecord) {
+	for _, o := range orders {
+		m.expire(func(other wire.OrderRecord) bool { return other.ID == o.ID })
 	}
 }

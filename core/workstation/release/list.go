@@ -178,7 +178,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	if selection := cmp.Or(sum.Good, sum.Latest).For; selection != nil {
 		sum.For = *selection
 	}
-	if back, err := r.PlanBack(nil); err == nil {
+	if back, err := r.ChooseRollback(nil); err == nil {
 		sum.BackTo = back.To.Version
 	}
 	sum.LostBack = r.findLostBack(machines)
@@ -261,10 +261,10 @@ func (r *Release) remedyFor(m machineState) string {
 
 // rollbackArgs returns the arguments with which fleet release back works for this machine, or nil.
 func (r *Release) rollbackArgs(machine string) []string {
-	if _, err := r.PlanBack(&Selection{Names: []string{machine}}); err == nil {
+	if _, err := r.ChooseRollback(&Selection{Names: []string{machine}}); err == nil {
 		return []string{r.Name, machine}
 	}
-	if _, err := r.PlanBack(nil); err == nil && !r.rings {
+	if _, err := r.ChooseRollback(nil); err == nil && !r.rings {
 		return []string{r.Name}
 	}
 	return nil

@@ -58,32 +58,33 @@ func (s *shelf) scopeOf(r *Release, machines Selection) []byte {
 	return batch.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.team.Chain.Identity, r.Name), text)
 }
 
-// publish stores a new version and submits its batch. It stores nothing if no machine can get an order.
-func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, error) {
-	v := d.version
-	request, err := s.newRequest(ctx, r, d)
+// planRevision returns the plan that stores a new revision and submits its batch.
+func (s *sender) planRevision(ctx context.Context, r *Release, d *delivery) (*Plan, error) {
+	ready, err := s.prepare(ctx, r, d)
 	if err != nil {
-		return Sent{}, err
+		return nil, err
 	}
-	job := &request.Jobs[0]
-	if err := s.checkOwnLimits(r, job); err != nil {
-		return Sent{}, err
-	}
-	plan, err := s.client.Prepare(ctx, request)
-	if err != nil {
-		return Sent{}, err
-	}
-	ready := 0
-	for _, e := range plan.Addressees {
-		if e.Err == nil {
-			ready++
+	plan := &Plan{Version: d.version.Mark(), For: d.body.Machines}
+	plan.addBatch(ready)
+	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }
+	return plan, nil
+}
+
+// publish stores nothing if no machine can get an order.
+func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent, error) {
+	v := ready.version
+	job := &ready.request.Jobs[0]
+	orders := 0
+	for _, a := range ready.orders.Addressees {
+		if a.Err == nil {
+			orders++
 		}
 	}
-	if ready == 0 && v.hasBatch() {
+	if orders == 0 && v.hasBatch() {
 		s.client.Progress.Notef("fleet: %s is not published, because no machine can get it", v.Mark())
-		return s.sendPlan(ctx, v, request, plan)
+		return s.submit(ctx, ready)
 	}
-	v.Canary = min(v.body.Pacing.Canary, ready)
+	v.Canary = min(v.body.Pacing.Canary, orders)
 	if err := s.storeParts(ctx, r, v, job); err != nil {
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
@@ -92,7 +93,7 @@ func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, er
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
 	}
-	sent, err := s.sendPlan(ctx, v, request, plan)
+	sent, err := s.submit(ctx, ready)
 	if err != nil && !v.removes() {
 		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
 	}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -45,19 +47,20 @@ func (r *Release) setPromotion(v *Revision, opened body) {
 type Promotion struct {
 	Version *Revision
 	For     Selection
-	Effect  Effect
 	// Done means that the version has this selection already.
 	Done bool
 
 	machines []*machine // those that get an order
+	warnings []string
+	doubt    string // see Plan.Doubt
 }
 
-// PlanPromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
-func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, _ error) {
+// ChoosePromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
+func (r *Release) ChoosePromotion(version string, typed *Selection) (p Promotion, _ error) {
 	if err := cmp.Or(r.requireRings("fleet release promote"), r.checkComplete()); err != nil {
 		return p, err
 	}
-	v := r.lastNamed(version)
+	v := r.publication(version)
 	if v == nil {
 		return p, r.errNoVersion(version)
 	}
@@ -110,9 +113,29 @@ func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, 
 	if len(p.machines) == 0 {
 		return p, r.checkNotOvertaken(v, selected)
 	}
-	p.Effect = r.effectOn(p.machines, p.For)
-	p.Effect.Notes = warnings
+	p.warnings = warnings
+	if rings := r.describeRings(p.machines); typed == nil && len(rings) > 1 {
+		p.doubt = fmt.Sprintf("without a selection, %s goes to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
+	}
 	return p, nil
+}
+
+// describeRings names the version and the machines of each ring that has some of these machines.
+func (r *Release) describeRings(machines []*machine) (rings []string) {
+	all := r.candidates()
+	// The machines that have returned from an aborted version still belong to their earlier ring.
+	published := slices.DeleteFunc(r.candidates(), func(v *Revision) bool { return v.Aborts != 0 })
+	names := map[*Revision][]string{}
+	for _, m := range machines {
+		ring := cmp.Or(published.assign(m).target, all.assign(m).target)
+		names[ring] = append(names[ring], m.label())
+	}
+	for _, v := range all {
+		if len(names[v]) > 0 {
+			rings = append(rings, v.Version+" on "+view.Names(nameset.Fold(names[v])))
+		}
+	}
+	return rings
 }
 
 // judgePilots returns a warning if a version's check fails on some of the machines that have it, and an error if on all.
@@ -129,7 +152,7 @@ func (r *Release) judgePilots(v *Revision) (warnings []string, _ error) {
 		return nil, err
 	}
 	if len(failing) < len(pilots) {
-		return []string{fmt.Sprintf("fleet: the health check of %s fails on %s", v.Mark(), view.Names(failing))}, nil
+		return []string{fmt.Sprintf("the health check of %s fails on %s", v.Mark(), view.Names(failing))}, nil
 	}
 	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), view.Names(failing)).
 		WithSteps(
@@ -180,10 +203,15 @@ type PromoteOptions struct {
 	WithEach bool
 }
 
-// Promote stores a result of PlanPromotion, and submits its batch.
-func (b *Book) Promote(ctx context.Context, r *Release, p Promotion, opts PromoteOptions) (Sent, error) {
-	if err := b.shelf.requireFull(r, "fleet release promote"); err != nil || p.Done {
-		return Sent{Version: p.Version.Mark()}, err
+// PlanPromote plans to store a result of ChoosePromotion, and to submit its batch.
+func (b *Book) PlanPromote(ctx context.Context, r *Release, p Promotion, opts PromoteOptions) (*Plan, error) {
+	if err := b.shelf.requireFull(r, "fleet release promote"); err != nil {
+		return nil, err
+	}
+	if p.Done {
+		plan := emptyPlan(p.Version.Mark())
+		plan.addOthers(r)
+		return plan, nil
 	}
 	base := p.Version
 	now := time.Now()
@@ -191,7 +219,7 @@ func (b *Book) Promote(ctx context.Context, r *Release, p Promotion, opts Promot
 	d.renewExpiry(now)
 	work := &d.body
 	if err := opts.Window.Apply(&work.Work, now); err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	if !opts.Window.ExpiresSet {
 		work.Work.Life = orderLife
@@ -200,7 +228,7 @@ func (b *Book) Promote(ctx context.Context, r *Release, p Promotion, opts Promot
 	work.Pacing = opts.Pacing(len(p.machines), work.Work.Phases != nil)
 	v, err := b.sender.newVersion(ctx, r, base.Version, work)
 	if err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	v.base, v.Promotes = base, base.Number
 	v.Files, v.setID = base.Files, base.setID
@@ -208,8 +236,12 @@ func (b *Book) Promote(ctx context.Context, r *Release, p Promotion, opts Promot
 	work.Work.Release = new(v.Mark())
 	d.version = v
 	d.withEach, d.expiryChosen = opts.WithEach, opts.Window.ExpiresSet
-	for _, note := range r.windowNotes(work.Work, p.machines) {
-		b.client.Progress.Notef("%s", note)
+	plan, err := b.sender.planRevision(ctx, r, d)
+	if err != nil {
+		return nil, err
 	}
-	return b.sender.publish(ctx, r, d)
+	plan.Warnings = slices.Concat(p.warnings, r.downgradeNotes(plan), r.windowNotes(work.Work, p.machines))
+	plan.Doubt = p.doubt
+	plan.addOthers(r)
+	return plan, nil
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // Draft is a version as a command line gives it.
@@ -28,8 +30,8 @@ type Draft struct {
 
 const codeDiffers = "version_differs"
 
-// CheckDraft returns an error if this key cannot publish a draft in the release's present state.
-func (b *Book) CheckDraft(ctx context.Context, draft Draft) error {
+// checkDraft returns an error if this key cannot publish a draft in the release's present state.
+func (b *Book) checkDraft(ctx context.Context, draft Draft) error {
 	r := b.Release(draft.Name)
 	if !draft.Job.Work.Window.IsZero() { // an older fleet would catch up without the window
 		if err := b.shelf.team.Mode().RequireUpgraded("--window in a release"); err != nil {
@@ -62,7 +64,7 @@ func (b *Book) chooseFor(r *Release, draft Draft) ([]*machine, error) {
 	}
 	own, err := b.shelf.ownKey(r)
 	if err != nil {
-		return machines, nil // a dry run needs no key, and signing reports the error
+		return nil, err
 	}
 	machines = keep(machines, func(m *machine) bool { return own.CountsOn(m.address) })
 	if len(machines) == 0 {
@@ -71,36 +73,108 @@ func (b *Book) chooseFor(r *Release, draft Draft) ([]*machine, error) {
 	return machines, nil
 }
 
-// Publish stores a version, and submits its batch. If the draft is the latest version, it adds what is missing.
-func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
+// PlanPublish plans to store a version and submit its batch. If the draft repeats a current version, the plan only adds what
+// is missing.
+func (b *Book) PlanPublish(ctx context.Context, draft Draft) (*Plan, error) {
 	r := b.Release(draft.Name)
-	if err := b.CheckDraft(ctx, draft); err != nil {
-		return Sent{}, err
-	}
-	if !draft.Job.ExpiryChosen {
-		draft.Job.Work.Life = orderLife
+	if err := b.checkDraft(ctx, draft); err != nil {
+		return nil, err
 	}
 	machines, err := b.chooseFor(r, draft)
 	if err != nil {
-		return Sent{}, err
+		return nil, err
+	}
+	plan, err := b.planDraft(ctx, r, draft, machines)
+	if err != nil {
+		return nil, err
+	}
+	if plan.Has(Installs) {
+		if err := b.checkMayBringBack(r, draft.Version); err != nil {
+			return nil, err
+		}
+	}
+	plan.Warnings = append(r.downgradeNotes(plan), r.windowNotes(draft.Job.Work, machines)...)
+	plan.addUnchanged(machines)
+	if draft.Only || !r.rings {
+		r.addDropped(plan, draft)
+	}
+	plan.addOthers(r)
+	return plan, nil
+}
+
+// addDropped adds the machines that leave the release, because a version ends all earlier versions.
+func (r *Release) addDropped(plan *Plan, draft Draft) {
+	dropped := plan.unlisted(r.members())
+	if len(dropped) == 0 {
+		return
+	}
+	for _, m := range dropped {
+		plan.add(m, Outcome{Effect: Effect{Action: Leaves, Reason: "once " + draft.Version + " is good"}, Outside: true})
+	}
+	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines leave %s: %s", draft.Version, r.Name, view.Names(labelsOf(dropped))))
+	if !draft.Only {
+		plan.Warnings = append(plan.Warnings, "for versions that let the other machines stay, an administrator first runs: fleet team upgrade")
+	}
+}
+
+// checkMayBringBack keeps a restarted job from undoing a member's rollback.
+func (b *Book) checkMayBringBack(r *Release, version string) error {
+	own, err := b.shelf.ownKey(r)
+	if err != nil || isFull(own.Signer) {
+		return err
+	}
+	member := r.takenBackBy(version)
+	if member == "" {
+		return nil
+	}
+	return fault.New(fault.Refused, "version_taken_back", "%s has taken back %s=%s, and a limited key cannot bring it back", r.rights.personOf(member), r.Name, version).
+		WithSteps(remedy.Fix("publish a new version, or ask a full member to publish this version again"))
+}
+
+// takenBackBy returns the key that has taken back the version with this name. It returns "" if there is no such key, or if
+// a member has published or promoted the version since.
+func (r *Release) takenBackBy(version string) string {
+	for _, v := range r.revisions {
+		left := r.revision(v.TakesBack)
+		switch {
+		case v.Version == version && v.isAborted():
+			return v.verdict.signer
+		case v.Version == version && !v.NewEntries && r.rights.wasFull(v.signer):
+			return ""
+		case left != nil && left.Version == version:
+			return v.signer
+		}
+	}
+	return ""
+}
+
+// planDraft plans the orders of a draft for the machines that it selects.
+func (b *Book) planDraft(ctx context.Context, r *Release, draft Draft, machines []*machine) (*Plan, error) {
+	if !draft.Job.ExpiryChosen {
+		draft.Job.Work.Life = orderLife
+	}
+	if b.client.DryRun && len(draft.Job.Work.Files) > 0 { // the upload would find a file that cannot be read
+		if _, err := batch.FilesDigest(draft.Job.Files); err != nil {
+			return nil, err
+		}
 	}
 	work := &body{Work: draft.Job.Work, Env: draft.Job.Values.Env, Input: draft.Job.Values.Input, Pacing: draft.Pacing(len(machines)), Machines: draft.Machines}
 	work.Work.InTurn = true
-	if earlier := r.lastNamed(draft.Version); earlier != nil {
+	if earlier := r.publication(draft.Version); earlier != nil {
 		if err := checkSame(earlier, draft, work); err != nil {
-			return Sent{}, err
+			return nil, err
 		}
 		if b.repeats(r, earlier, draft) {
 			repeat, err := r.planRepetition(earlier, draft, work, machines, time.Now())
 			if err != nil {
-				return Sent{}, err
+				return nil, err
 			}
-			return b.sender.sendRepetition(ctx, r, repeat)
+			return b.sender.planMissingOrders(ctx, r, repeat)
 		}
 	}
 	v, err := b.sender.newVersion(ctx, r, draft.Version, work)
 	if err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	v.Only = draft.Only && r.rings
 	for _, g := range r.openGaps() {
@@ -116,12 +190,12 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 		err = r.inheritEntries(v)
 	}
 	if err := cmp.Or(err, r.checkEachNotLost(v, machines)); err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	d := newDelivery(v, machines)
 	d.takeOptions(draft.Job)
 	d.files = draft.Job.Files
-	return b.sender.publish(ctx, r, d)
+	return b.sender.planRevision(ctx, r, d)
 }
 
 // takeOptions gives the orders the times and the options of a command line.
@@ -136,6 +210,19 @@ func (d *delivery) takeOptions(typed batch.Job) {
 // lastNamed returns the latest version with this name since the release was last removed, or nil.
 func (r *Release) lastNamed(name string) *Revision {
 	return find(r.history(), func(v *Revision) bool { return v.Version == name && v.Promotes == 0 })
+}
+
+// publication is like lastNamed. But if a rollback has restored the version on only some machines, it returns the
+// publication that the other machines still have.
+func (r *Release) publication(name string) *Revision {
+	last := r.lastNamed(name)
+	if last == nil || last.Aborts == 0 {
+		return last
+	}
+	if v := find(r.inForce(), func(v *Revision) bool { return v.Version == name && v.Aborts == 0 }); v != nil {
+		return cmp.Or(v.base, v)
+	}
+	return last
 }
 
 // repeats reports whether a draft only adds missing orders to the version with its name, which can be nil. With rings,

@@ -99,7 +99,7 @@ func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Revision) error
 	if err != nil || !r.needsVerdict(v, own.Fingerprint) {
 		return err
 	}
-	return s.signVerdict(ctx, r, v, verdictDoc{State: v.state, Results: v.signed[:min(len(v.signed), maxResults)]})
+	return s.signVerdict(ctx, r, v, verdictDoc{State: v.state, Aborted: v.isAborted(), Results: v.signed[:min(len(v.signed), maxResults)]})
 }
 
 // signVerdict completes a verdict for the present round of a version's batch, and stores it.

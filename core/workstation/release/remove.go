@@ -31,7 +31,11 @@ func (b *Book) Remove(ctx context.Context, r *Release) (Sent, error) {
 	if err != nil {
 		return Sent{}, err
 	}
-	sent, err := b.sender.publish(ctx, r, newDelivery(v, r.stillToRemoveFrom(v)))
+	plan, err := b.sender.planRevision(ctx, r, newDelivery(v, r.stillToRemoveFrom(v)))
+	if err != nil {
+		return Sent{}, err
+	}
+	sent, err := plan.Apply(ctx)
 	if err != nil {
 		return sent, err
 	}

@@ -26,7 +26,7 @@ func (r *Release) canRepeat(v *Revision) bool {
 	if v == r.latest() {
 		return v.state == Good || v.batch != nil
 	}
-	lastOfRing := find(r.history(), func(other *Revision) bool { return bytes.Equal(other.Scope, v.Scope) })
+	lastOfRing := find(r.history(), func(other *Revision) bool { return bytes.Equal(other.Scope, v.Scope) && !other.isAborted() })
 	return v.Rings && r.checkAfterGaps(v) == nil && v == lastOfRing && v.state == Good && slices.Contains(r.inForce(), v)
 }
 
@@ -66,29 +66,34 @@ func (r *Release) planRepetition(given *Revision, draft Draft, work *body, machi
 	return repeat, nil
 }
 
-func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetition) (Sent, error) {
-	v := repeat.version
+// planMissingOrders returns the plan that carries out a repetition.
+func (s *sender) planMissingOrders(ctx context.Context, r *Release, repeat repetition) (*Plan, error) {
 	if repeat.addEntries != "" {
-		if err := s.addEntries(ctx, r, v, repeat.addEntries); err != nil {
-			return Sent{}, err
+		if err := s.addEntries(ctx, r, repeat.version, repeat.addEntries); err != nil {
+			return nil, err
 		}
 	}
+	ready, err := s.prepare(ctx, r, repeat.delivery)
+	if err != nil {
+		return nil, err
+	}
+	plan := &Plan{Version: repeat.version.Mark()}
+	plan.addBatch(ready)
+	plan.apply = func(ctx context.Context) (Sent, error) { return s.sendRepetition(ctx, r, repeat, ready) }
+	return plan, nil
+}
+
+func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetition, ready *prepared) (Sent, error) {
+	v := repeat.version
 	waiting, err := s.withLinks(repeat.waiting)
 	if err != nil {
-		return Sent{}, err
-	}
-	request, err := s.newRequest(ctx, r, repeat.delivery)
-	if err != nil {
-		return Sent{}, err
-	}
-	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
 		return Sent{}, err
 	}
 	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID(), revision: v.Number}
 	if len(repeat.machines) == 0 {
 		err = s.storeEntries(ctx, r)
 	} else {
-		sent, err = s.send(ctx, r, v, request)
+		sent, err = s.send(ctx, r, ready)
 	}
 	for i, m := range waiting {
 		o := repeat.waiting[i].orderFor(v)

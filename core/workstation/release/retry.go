@@ -35,11 +35,11 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 	if len(d.machines) == 0 {
 		return Sent{Version: *live.About.Release, Batch: live.ID, revision: d.version.Number}, nil
 	}
-	request, err := b.sender.newRequest(ctx, r, d)
+	ready, err := b.sender.prepare(ctx, r, d)
 	if err != nil {
 		return Sent{}, err
 	}
-	return b.sender.send(ctx, r, d.version, request)
+	return b.sender.send(ctx, r, ready)
 }
 
 // planRetry decides which machines a retry orders. "repeats" says for each machine of the batch whether the person wants

@@ -89,7 +89,7 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 		if c.selector != "" {
 			typed = &Selection{Selector: c.selector}
 		}
-		rollback, err := r.PlanBack(typed)
+		rollback, err := r.ChooseRollback(typed)
 		got := codeOf(err)
 		if err == nil {
 			machines, _ := rollback.For.choose(r.machines)
@@ -125,7 +125,7 @@ func TestEachHiddenRevisionShows(t *testing.T) { // R53
 		if !complete() {
 			t.Errorf("the confirmed loss of revision %d stops the release", hidden)
 		}
-		if _, err := r.PlanBack(nil); hidden > 1 && codeOf(err) != CodeMissing {
+		if _, err := r.ChooseRollback(nil); hidden > 1 && codeOf(err) != CodeMissing {
 			t.Errorf("the rollback steps over revision %d: %v", hidden, err)
 		}
 	}
@@ -234,7 +234,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
 	r := ringRelease("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
 	r.machines[1].report.Has = []wire.MachineRelease{{ReleaseMark: r.revision(2).Mark()}}
-	if _, err := r.PlanPromotion("v5", nil); codeOf(err) != wire.OrderReplaced {
+	if _, err := r.ChoosePromotion("v5", nil); codeOf(err) != wire.OrderReplaced {
 		t.Error(err)
 	}
 }

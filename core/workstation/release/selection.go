@@ -52,6 +52,27 @@ func (s Selection) without(machines []string) Selection {
 	return anyOf(parts)
 }
 
+// limitedTo returns a selection of just these machines, of which s must select at least one. It keeps the labels, so that a
+// machine still leaves the selection when it loses a label.
+func (s Selection) limitedTo(machines []*machine) Selection {
+	var parts []Selection
+	for _, part := range s.parts() {
+		chosen, _ := part.choose(machines) // the caller has parsed s
+		part.Names = nil
+		for _, m := range chosen {
+			if m.HasOwnName() {
+				part.Names = append(part.Names, m.ID)
+			} else {
+				part.Names = append(part.Names, m.label())
+			}
+		}
+		if len(chosen) > 0 {
+			parts = append(parts, part)
+		}
+	}
+	return anyOf(parts)
+}
+
 // covers reports whether s selects every present and future machine of the other part. It compares only the texts, so it can
 // miss a match.
 func (s Selection) covers(other Selection) bool {

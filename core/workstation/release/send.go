@@ -69,7 +69,7 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 		request.About.Ring = d.ring()
 	}
 	if d.continues != nil {
-		if err := s.continueBatch(ctx, r, d, &request); err != nil {
+		if err := s.continueBatch(ctx, d, &request); err != nil {
 			return request, err
 		}
 	}
@@ -115,10 +115,7 @@ func (d *delivery) ring() *wire.ReleaseRing {
 }
 
 // continueBatch makes a request add its orders to a batch that the plane has.
-func (s *sender) continueBatch(ctx context.Context, r *Release, d *delivery, request *batch.Request) error {
-	if err := s.shelf.writeVerdict(ctx, r, d.version); err != nil { // a new round hides the earlier results
-		return err
-	}
+func (s *sender) continueBatch(ctx context.Context, d *delivery, request *batch.Request) error {
 	live := d.continues
 	request.Batch = live.ID
 	request.Submitter = live.Submitter
@@ -132,25 +129,55 @@ func (s *sender) continueBatch(ctx context.Context, r *Release, d *delivery, req
 	return err
 }
 
-// send submits the batch of a version that the depot has.
-func (s *sender) send(ctx context.Context, r *Release, v *Revision, request batch.Request) (Sent, error) {
-	plan, err := s.client.Prepare(ctx, request)
-	if err != nil {
-		return Sent{}, err
-	}
-	if err := s.storeEntries(ctx, r); err != nil {
-		return Sent{}, err
-	}
-	return s.sendPlan(ctx, v, request, plan)
+// prepared is a delivery whose orders are checked, and ready to be signed.
+type prepared struct {
+	*delivery
+	request batch.Request
+	orders  *batch.Plan
 }
 
-func (s *sender) sendPlan(ctx context.Context, v *Revision, request batch.Request, plan *batch.Plan) (Sent, error) {
+// prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
+func (s *sender) prepare(ctx context.Context, r *Release, d *delivery) (*prepared, error) {
+	request, err := s.newRequest(ctx, r, d)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
+		return nil, err
+	}
+	orders, err := s.client.Prepare(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	return &prepared{d, request, orders}, orders.Check()
+}
+
+// storeForOrders writes what the depot must have before the plane gets further orders for a version.
+func (s *sender) storeForOrders(ctx context.Context, r *Release, ready *prepared) error {
+	if ready.continues != nil { // a new round hides the earlier results
+		if err := s.shelf.writeVerdict(ctx, r, ready.version); err != nil {
+			return err
+		}
+	}
+	return s.storeEntries(ctx, r)
+}
+
+// send submits the batch of a version that the depot has.
+func (s *sender) send(ctx context.Context, r *Release, ready *prepared) (Sent, error) {
+	if err := s.storeForOrders(ctx, r, ready); err != nil {
+		return Sent{}, err
+	}
+	return s.submit(ctx, ready)
+}
+
+func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
+	v, request := ready.version, ready.request
 	sent := Sent{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
 	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // the long form is right in any case
 		sent.Batch = request.Submitter + ":" + sent.Batch
 	}
 	var err error
-	sent.Members, err = s.client.Send(ctx, plan)
+	sent.Members, err = s.client.Send(ctx, ready.orders)
 	return sent, err
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -30,11 +31,13 @@ type shelf struct {
 	store  depot.Shelf
 	team   *teamdir.View
 	client *batch.Client
+
+	noKeyWarning sync.Once
 }
 
 func newShelf(client *batch.Client) *shelf {
 	team := client.Plane.Team()
-	return &shelf{client.Depot.Shelf(string(team.Chain.Identity)), team, client}
+	return &shelf{store: client.Depot.Shelf(string(team.Chain.Identity)), team: team, client: client}
 }
 
 // list returns the objects whose names it understands.
@@ -145,6 +148,14 @@ func (s *shelf) room(ctx context.Context) (depot.Reservation, error) {
 // ownKey returns the key that signs for this command, with its rights.
 func (s *shelf) ownKey(r *Release) (teamlist.Key, error) {
 	public, err := s.client.Key.PublicKey()
+	if err != nil && s.client.DryRun { // a dry run needs no key, and then shows what a full member would do
+		if i := slices.IndexFunc(r.rights.keys, func(key teamlist.Key) bool { return r.trustOf(key.Fingerprint) == full }); i >= 0 {
+			s.noKeyWarning.Do(func() {
+				s.client.Progress.Notef("fleet: warning: the real command needs a key: %s", fault.Of(err).Msg)
+			})
+			return r.rights.keys[i], nil
+		}
+	}
 	if err != nil {
 		return teamlist.Key{}, err
 	}

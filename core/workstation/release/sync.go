@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
@@ -20,12 +19,15 @@ type Sync struct {
 	Failed    bool          // repeat orders that have failed
 	Each      batch.EachDir // entries to add first, or ""; the Book must have one release
 	WithEach  bool
-	DryRun    bool
 	AcceptGap bool            // first accept the loss of the revisions that the depot lacks; the Book must have one release
 	Only      map[string]bool // the IDs of the machines; nil for all
 	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
 	Again  *Selection
 	Window batch.Window // only its Daily counts, and only with Again
+	// Relabel is a change of labels that a dry run assumes for the machines in Only. It can be nil.
+	Relabel *wire.LabelRequest
+	// Show gets the plan of each release before its orders are submitted. It can be nil.
+	Show func(*Plan)
 
 	kept map[int64]bool // the numbers of the versions that have just got a new author
 }
@@ -60,20 +62,24 @@ func detailOf(err error) wire.ErrorDetail {
 	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
 }
 
-// Sync works on the releases in their sequence. A failure of one does not stop the others.
+// Sync works on the releases in their sequence. A failure of one does not stop the others. If the client has DryRun,
+// the steps say what a real sync would do.
 func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	if opts.AcceptGap {
-		if err := b.acceptGap(ctx, b.releases[0], opts.DryRun); err != nil {
+		if err := b.acceptGap(ctx, b.releases[0]); err != nil {
 			return nil, err
 		}
 	} else if err := b.checkNamed(); err != nil {
 		return nil, err
 	}
 	releases := b.releases
-	if !opts.DryRun && len(releases) > 0 {
+	if len(releases) > 0 {
 		if err := b.shelf.requireFull(releases[0], "catching up"); err != nil {
 			return nil, err
 		}
+	}
+	if opts.Relabel != nil {
+		b.assumeLabels(opts)
 	}
 	if opts.Again != nil {
 		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
@@ -128,7 +134,7 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	}
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
-	if !opts.DryRun {
+	if !b.client.DryRun {
 		verb = "added"
 		if err := b.sender.storeEntries(ctx, r); err != nil {
 			return err
@@ -144,76 +150,6 @@ func errNoEntries(v *Revision) error {
 	return fault.Usagef("%s has no entries", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 
-func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step, err error) {
-	if steps, err = b.leave(ctx, r, opts); err != nil {
-		return steps, err
-	}
-	plan, err := r.planSync(opts, time.Now())
-	if plan.noGood && opts.Only != nil {
-		b.client.Progress.Notef("fleet: %s has no good version yet, so no machine catches up with it", r.Name)
-	}
-	if err == nil && !opts.DryRun && len(plan.concerned) > 0 {
-		err = b.sender.sealForJobs(ctx, r, plan.concerned)
-	}
-	if len(plan.missed) > 0 {
-		steps = append(steps, Step{Release: r.Name, Version: r.latest().Version, Machines: []string{}, Missed: plan.missed})
-	}
-	repairs := slices.ContainsFunc(plan.deliveries, func(d *delivery) bool { return d.repeats })
-	for _, d := range plan.deliveries {
-		// A repair in a hurry must not also hurry a later version that is being tried.
-		keepsWindow := opts.Again == nil || repairs && d.continues != nil
-		if !keepsWindow {
-			if err := b.sender.chooseWindow(d, opts.Window); err != nil {
-				return steps, err
-			}
-		}
-		step, err := b.sender.sendStep(ctx, r, d, opts.DryRun)
-		if err != nil {
-			return steps, err
-		}
-		if len(step.Machines)+len(step.Missed) > 0 {
-			steps = append(steps, step)
-		}
-		if window := d.body.Work.Window; keepsWindow && len(step.Machines) > 0 && !window.IsZero() {
-			b.client.Progress.Notef("fleet: machines install %s only in its window %s", d.version.Mark(), window)
-		}
-	}
-	switch {
-	case err != nil || opts.DryRun:
-	case opts.Only == nil:
-		err = b.shelf.tidy(ctx, r)
-	case len(plan.concerned) > 0: // a new machine often replaces one whose result has proved the version
-		err = b.shelf.writeVerdicts(ctx, r)
-	}
-	return steps, err
-}
-
-// sendStep submits a batch, and says which machines it has reached.
-func (s *sender) sendStep(ctx context.Context, r *Release, d *delivery, dryRun bool) (Step, error) {
-	step := Step{Release: r.Name, Version: d.version.Version, Machines: []string{}}
-	step.CheckOnly = d.repeats && !d.version.removes() && d.body.Env[wire.AgainVariable] == ""
-	request, err := s.newRequest(ctx, r, d)
-	if err != nil {
-		return step, err
-	}
-	plan, err := s.client.Prepare(ctx, request)
-	if err != nil {
-		return step, err
-	}
-	if !dryRun {
-		if err := s.storeEntries(ctx, r); err != nil {
-			return step, err
-		}
-		if err := plan.Send(ctx); err != nil {
-			return step, err
-		}
-	}
-	for _, e := range plan.Addressees {
-		step.add(e)
-	}
-	return step, nil
-}
-
 func (s *Step) add(e *batch.Addressee) {
 	if e.Err != nil {
 		s.Missed = append(s.Missed, Miss{e.Label(), detailOf(e.Err), wire.RefTo(e.ID, e.Name)})
@@ -226,4 +162,29 @@ func (s *Step) add(e *batch.Addressee) {
 // HasFailed reports whether a machine lacks its order for a reason that needs a person. A withheld entry is no such reason.
 func (s Step) HasFailed() bool {
 	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m Miss) bool { return m.Error.Code != batch.CodeWithheld })
+}
+
+// assumeLabels applies Sync.Relabel to this command's copy of the machines.
+func (b *Book) assumeLabels(opts Sync) {
+	b.client.AssumedLabels = map[string]map[string]string{}
+	for _, r := range b.releases {
+		for _, m := range keep(r.machines, opts.concerns) {
+			m.Labels = relabelled(m.Labels, opts.Relabel)
+			b.client.AssumedLabels[m.ID] = m.Labels
+		}
+	}
+}
+
+// relabelled returns the labels after a change, which can be nil.
+func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]string {
+	if change == nil {
+		return labels
+	}
+	after := map[string]string{}
+	maps.Copy(after, labels)
+	for _, key := range change.Remove {
+		delete(after, key)
+	}
+	maps.Copy(after, change.Set)
+	return after
 }

@@ -97,7 +97,7 @@ func TestLastGoodAndRollback(t *testing.T) { // R53
 	} {
 		r := testRelease(strings.Split(c.versions, ",")...)
 		r.latest().TakesBack = c.takesBack
-		rollback, err := r.PlanBack(nil)
+		rollback, err := r.ChooseRollback(nil)
 		back := rollback.To
 		if good := numberOf(r.lastGood()); good != c.good || numberOf(back) != c.back || codeOf(err) != c.code {
 			t.Errorf("%+v: the last good version is %d, and the rollback leads to %d: %v", c, good, numberOf(back), err)

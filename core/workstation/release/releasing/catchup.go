@@ -23,6 +23,10 @@ import (
 // CatchUp holds the flags of a command that adds machines to releases, and collects those machines.
 type CatchUp struct {
 	Skip, WithEach bool
+	// ShowsPlan prints the plan of each release that changes.
+	ShowsPlan bool
+	// Assumed is the change of labels in a dry run, or nil. Leave then only says what it would do after that change.
+	Assumed *wire.LabelRequest
 
 	mu       sync.Mutex
 	machines map[string]bool
@@ -60,11 +64,12 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	if o.WithEach {
 		keepWithEach(steps)
 	}
-	NoteSteps(c, steps, Noting{Withheld: true})
+	NoteSteps(c, steps, Noting{Withheld: true, DryRun: o.Assumed != nil})
 	if err != nil {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
 	}
-	if err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil }) {
+	failed := err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil })
+	if failed && o.Assumed == nil {
 		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
 	}
 }
@@ -82,7 +87,11 @@ func keepWithEach(steps []release.Step) {
 
 func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([]release.Step, error) {
 	p, err := factory.Of(c).Plane()
-	if err != nil || !p.Team().Mode().HasChain() || teamcall.SaveNow(ctx, c, p) != nil {
+	if err != nil || !p.Team().Mode().HasChain() {
+		return nil, nil
+	}
+	dryRun := o.Assumed != nil
+	if !dryRun && teamcall.SaveNow(ctx, c, p) != nil {
 		return nil, nil // teamcall.Around tries again, and says why the team lacks the change
 	}
 	client, err := ordering.Open(c, via, "")
@@ -90,11 +99,16 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 		return nil, err
 	}
 	defer client.Close()
+	client.Batches.DryRun = dryRun
 	b, err := release.OpenIfAny(ctx, client.Batches)
 	if b == nil {
 		return nil, err
 	}
-	return b.Sync(ctx, release.Sync{WithEach: o.WithEach, Only: o.machines})
+	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Relabel: o.Assumed}
+	if o.ShowsPlan {
+		opts.Show = func(plan *release.Plan) { ShowSync(c, plan, dryRun) }
+	}
+	return b.Sync(ctx, opts)
 }
 
 // Noting says how NoteSteps describes the steps.

@@ -6,18 +6,15 @@ package releasing
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Following says how a command reports on a batch.
@@ -47,34 +44,6 @@ func noteExpiry(c *command.Call, sent release.Sent) {
 	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
 	if i >= 0 && !c.WantsJSON() {
 		c.Notef("the orders wait until %s; after that, fleet release sync leaves new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
-	}
-}
-
-// NoteEffect says which machines get a version, and what becomes of the others. With --json, it prints only warnings.
-func NoteEffect(c *command.Call, mark wire.ReleaseMark, e release.Effect) {
-	parts := []string{view.Count(len(e.Machines), "machine gets", "machines get") + " " + mark.String()}
-	for _, g := range e.Overtakes {
-		parts = append(parts, "it overtakes "+g.Version+" on "+view.Names(g.Names))
-	}
-	var dropped []string
-	for _, g := range e.Others {
-		if e.Drops {
-			dropped = append(dropped, g.Names...)
-		} else {
-			parts = append(parts, view.Count(len(g.Names), "keeps", "keep")+" "+g.Version+" ("+view.Names(g.Names)+")")
-		}
-	}
-	if !c.WantsJSON() {
-		c.Notef("%s", strings.Join(parts, "; "))
-	}
-	if len(dropped) > 0 {
-		c.Notef("fleet: once %s is good, these machines leave %s: %s", mark.Version, mark.Name, view.Names(dropped))
-	}
-	if len(dropped) > 0 && e.NeedsUpgrade {
-		c.Notef("fleet: for versions that let the other machines stay, an administrator first runs: fleet team upgrade")
-	}
-	for _, note := range e.Notes {
-		c.Notef("%s", note)
 	}
 }
 

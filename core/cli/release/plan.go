@@ -1,0 +1,57 @@
+package release
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
+)
+
+// planOptions holds the flags that fleet release promote and back share.
+type planOptions struct {
+	dryRun, yes bool
+	releasing.Following
+}
+
+func (opts *planOptions) planFlags() command.Flags {
+	return command.Flags{
+		command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
+		command.Bool(&opts.yes, "yes", "do not ask at a terminal"),
+		command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
+		fanout.GroupFlag(&opts.Group),
+	}
+}
+
+// headline sums up a plan.
+type headline struct {
+	version      wire.ReleaseMark
+	would, doing string // for a dry run, and for the real command
+}
+
+// carryOut shows a plan. Unless the command is a dry run, it then applies the plan and follows the orders.
+func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened, plan *release.Plan, head headline) error {
+	if !opts.dryRun && !c.WantsJSON() {
+		c.Notef("%s", head.doing)
+	}
+	releasing.Show(c, plan)
+	if opts.dryRun {
+		return cmp.Or(printDryRun(c, plan, head), releasing.Foretell(plan))
+	}
+	sent, err := releasing.Apply(ctx, c, plan, opts.yes)
+	if err != nil {
+		return err
+	}
+	return releasing.Follow(ctx, o.client, o.book, sent, opts.Following)
+}
+
+func printDryRun(c *command.Call, plan *release.Plan, head headline) error {
+	if c.WantsJSON() {
+		return c.Print(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.Changes()})
+	}
+	_, err := c.Stdout.Printf("%s\n", head.would)
+	return err
+}

@@ -1,0 +1,40 @@
+package release
+
+import (
+	"fmt"
+
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// windowNotes warns if machines could install work at a time of day that the person seems to avoid.
+func (r *Release) windowNotes(work batch.Work, machines []*machine) (notes []string) {
+	if !work.Window.IsZero() {
+		return nil
+	}
+	if !work.NotBefore.IsZero() {
+		notes = append(notes, "machines that return or come later do not wait for the time of day in --not-before; for that, use --window 02:00-04:00")
+	}
+	all := r.candidates()
+	for _, m := range machines {
+		if v := all.assign(m).target; v != nil && v.body != nil && !v.body.Work.Window.IsZero() {
+			return append(notes, fmt.Sprintf("%s has --window %s, and these orders have no window", v.Mark(), v.body.Work.Window))
+		}
+	}
+	return notes
+}
+
+// downgradeNotes warns if a plan replaces a version with one that was first published before it.
+func (r *Release) downgradeNotes(p *Plan) (notes []string) {
+	firstPublished := map[string]int64{}
+	for _, v := range r.history() {
+		firstPublished[v.Version] = v.Mark().Number
+	}
+	for _, change := range p.Changes() {
+		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
+			notes = append(notes, fmt.Sprintf("warning: %s goes back from %s to the earlier version %s on %s", r.Name, change.From, change.To, view.Names(nameset.Fold(change.Machines))))
+		}
+	}
+	return notes
+}
