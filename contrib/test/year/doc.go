@@ -11,6 +11,8 @@
 //     no machine obeys a removed key.
 //  4. Opening a restored server installs nothing. A machine keeps a lost version until a later one selects it, and the
 //     other machines get the versions of the backup.
+//  5. The dry run of a release command names exactly the orders that the command submits (dryrun_test.go).
+//  6. A slip changes no machine, unless fleet has warned of that change (slips_test.go).
 //
 // # What is real
 //

@@ -57,7 +57,7 @@ func (w *world) anyChange() {
 // The events need these hints, and show these problems, in whatever sequence they come. The step for one problem can end
 // another problem too.
 var certainCounts = []string{"hint: login", "hint: server_restored", "hint: health_failing", "hint: failed_orders", "hint: removed_key",
-	"shown: silent", "shown: release_behind"}
+	"shown: silent", "shown: release_behind", "dry runs"}
 
 // deal returns the events of a seed. Each run of `hands` seeds, from 1 on, shares one shuffled deck, so no event depends on luck.
 func deal(seed, hands int) (hand []event) {
@@ -85,6 +85,8 @@ func (w *world) playYear(hands int) {
 	}
 	w.passDays(max(int(time.Until(end)/day), 1))
 	w.wakeAll()
+	w.settle()
+	w.play(slips[w.seed%len(slips)])
 	w.settle()
 	w.formerPeopleTry()
 }

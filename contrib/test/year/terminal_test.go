@@ -28,15 +28,23 @@ const (
 	exitKilled = 137
 )
 
-// terminal shows output, and answers each question with yes. With a width of 0, it is the log of a job.
+// terminal shows output, and answers each question with yes unless saysNo is set. With a width of 0, it is the log of a job.
 type terminal struct {
-	width int
-	mu    sync.Mutex
-	text  strings.Builder
+	width  int
+	saysNo bool
+	mu     sync.Mutex
+	text   strings.Builder
 }
 
-func (t *terminal) TerminalWidth() int         { return t.width }
-func (t *terminal) Read(p []byte) (int, error) { return t.Write(p[:copy(p, "yes\n")]) }
+func (t *terminal) TerminalWidth() int { return t.width }
+
+func (t *terminal) Read(p []byte) (int, error) {
+	answer := "yes\n"
+	if t.saysNo {
+		answer = "no\n"
+	}
+	return t.Write(p[:copy(p, answer)])
+}
 
 func (t *terminal) Write(p []byte) (int, error) {
 	t.mu.Lock()
@@ -75,7 +83,7 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 		w.failf("%s cannot run %q", p.name, line)
 	}
 	w.check(os.Chdir(p.home))
-	screen := &terminal{width: 120}
+	screen := &terminal{width: 120, saysNo: w.saysNo}
 	stdout := new(terminal)
 	variables := map[string]string{"HOME": p.home, "XDG_RUNTIME_DIR": p.home, "USER": p.name, "FLEET_ARTIFACT_DIR": filepath.Join(w.dir, "artifacts")}
 	if p.role == job {
@@ -124,7 +132,14 @@ func (w *world) withoutTrace(dir string, f func()) {
 func (w *world) enter(p *person, line string, killAt int) result {
 	w.wait(2 * time.Second)
 	fmt.Fprintf(&w.story, "%s$ %s\n", p.name, line)
-	r := w.execute(p, line, killAt)
+	var r result
+	isYear := w.hands > 0
+	runsToEnd := killAt == 0 && !w.saysNo
+	if isYear && runsToEnd && plannedCommand.MatchString(line) {
+		r = w.executeAfterDryRun(p, line)
+	} else {
+		r = w.execute(p, line, killAt)
+	}
 	w.story.WriteString(r.screen)
 	if r.exit != 0 {
 		fmt.Fprintf(&w.story, "[exit %d]\n", r.exit)
@@ -155,7 +170,7 @@ func (w *world) run(p *person, line string) result {
 }
 
 // administratorHint matches the rollback to a held version. No machine needs that version, so it needs no attention.
-var administratorHint = regexp.MustCompile(`hint: publish a new version, or as an administrator run: (.*)`)
+var administratorHint = regexp.MustCompile(`hint: publish a new version\n.*as an administrator, run: (.*)`)
 
 // mustf runs a command that has to work. If fleet refuses it, a person first sees to what needs attention.
 func (w *world) mustf(p *person, format string, args ...any) result {

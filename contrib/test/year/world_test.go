@@ -41,6 +41,7 @@ type world struct {
 	sittings     int            // that have not ended
 	duringUpload func()         // for the uplink of the next command
 	killNext     bool           // see change
+	saysNo       bool           // see declines
 }
 
 func newWorld(t *testing.T, seed int, dir string) *world {

@@ -63,7 +63,7 @@ func TestYear(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(total)) {
 		t.Logf("%6d %s", total[kind], kind)
 	}
-	if first == 1 && last >= *hands && total["years"] == last {
+	if first == 1 && last >= max(*hands, len(slips)) && total["years"] == last {
 		requireAllKinds(t, total)
 	}
 }
@@ -79,7 +79,7 @@ func TestFullYears(t *testing.T) {
 }
 
 func requireAllKinds(t *testing.T, counts map[string]int) {
-	for _, e := range events {
+	for _, e := range slices.Concat(events, slips) {
 		if counts["event: "+e.name] == 0 {
 			t.Errorf("no year had the event %q", e.name)
 		}
