@@ -101,8 +101,9 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	wasConfined := isConfined(p.Team(), opts.Name)
-	entries, _ := p.Entries().All()                                                               // nothing may hold up a removal, and fleet names the labels that still differ
-	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust { // RemoveFromList reports the error
+	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
+	// RemoveFromList reports the error of NextList.
+	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust {
 		releasing.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
 	}
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }

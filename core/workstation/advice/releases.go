@@ -45,12 +45,8 @@ func ForRelease(caller Caller, r release.Summary) []Item {
 
 // untried returns an item for each unproven version that is the only version of some machines, unless one is about to try it.
 func (f *Facts) untried(r release.Summary) (items []Item) {
-	isTrying := func(m release.MachineSummary) bool { return m.OnItsWay }
-	if slices.ContainsFunc(r.Machines, isTrying) {
-		return nil
-	}
 	for _, ring := range r.Rings {
-		if ring.State != release.Unproven || ring.Counts.Behind == 0 {
+		if ring.State != release.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
 			continue
 		}
 		it := item("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)

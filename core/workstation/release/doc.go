@@ -6,7 +6,8 @@
 // some machines, or the removal of the release. Its number is the time of signing. A rollback publishes an earlier version
 // under a new number. A ring is the machines that one selection chooses. An entry is one machine's file of --each, usually
 // a secret, and a set is the entries that were published together. A member has a full key, and a job has a limited key.
-// A verdict is a signed record of a version's state. Each retry of a version's batch begins a new round.
+// A verdict is a signed record of a version's state, and a claim is a job's verdict. Each retry of a version's batch begins
+// a new round. A mark is the name and number that machines see; a promotion has the mark of its version.
 //
 // # The life of a version
 //
@@ -20,11 +21,11 @@
 //	 3  a later revision lists it as ended, and that verdict is missing       undecided
 //	 4  a member has run fleet release keep, and no retry has followed        good
 //	 5  a canary, or --max-failed machines, have signed a failure             failed
-//	 6  it was never good, and a job of an old fleet has recorded its end     failed or cancelled
+//	 6  it was never good, and a job's older program has recorded its end     failed or cancelled
 //	 7  its end is reported, but no machine or member has signed that         undecided
 //	 8  its canaries have signed their success                                good
 //	 9  a present member has recorded that it is good                         good
-//	10  a former member has recorded that, and the plane has no results       good, but held
+//	10  only a former member says it is good, and the results are gone        good, but held
 //	11  it seems to have been good, and the proof is lost                     undecided
 //	12  none of these                                                         unproven
 //
@@ -35,8 +36,9 @@
 //	cancelled  the version before it    a retry
 //	undecided  nothing                  fleet release keep, a member's cancellation, or a retry
 //
-// Row 9 settles the question. Commands record that verdict before they delete a machine or remove a trusted key
-// (record.go). fleet team rm --distrust does not, so the versions that only that key has recorded must be proved again.
+// With the verdict of row 9, a version no longer needs its canaries. Commands record that verdict before they delete a
+// machine or remove a trusted key (record.go). fleet team rm --distrust does not, so a version that only the removed key
+// has recorded must be proved again.
 //
 // A promotion has a state of its own, but is good only while its version is good.
 //

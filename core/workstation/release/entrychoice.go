@@ -58,7 +58,7 @@ func (r *Release) overridesEntries(source, v *Revision) bool {
 	case source.NewEntries:
 		return true
 	}
-	// A rollback keeps the secrets of the version that it takes back.
+	// An earlier version can have later entries than v if v is a rollback. Machines then keep those entries.
 	ownsSet := source.Entries == source.Number
 	return ownsSet && r.rights.wasFull(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
@@ -70,7 +70,7 @@ const (
 	readSet        setUse = iota // take the machine's entry if the set has one
 	skipSet                      // go on with the next set
 	skipOutOfReach               // likewise, and name this cause if no set has an entry
-	supersedeSet                 // go on, and give the entry this set's number, so that the machine accepts it
+	supersedeSet                 // take an earlier entry, but send it with this set's number, because the machine refuses a lower number
 	stopAtHeldSet                // the machine gets no order
 )
 

@@ -38,7 +38,7 @@ func (all results) failures() int { return len(all) - all.successes() }
 
 // evidence is what the plane and a job have shown about a version. The last four fields are zero unless its orders were read.
 type evidence struct {
-	claimed results     // from Version.claim
+	claimed results     // from Revision.claim
 	batch   *wire.Batch // nil if the plane does not have it
 	orders  int         // how many orders could prove the version: see provingOrders
 	signed  results     // of those orders

@@ -25,7 +25,7 @@ type facts struct {
 	endReported      bool   // the plane, a job or a narrowed key says that the version has ended
 	oldJobEnd        string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
 	endHidden        bool   // a later revision lists the version as ended, and the depot lacks that verdict
-	proofLost        bool   // there are signs that the version was good
+	seemsProved      bool   // a verdict, a later revision or the machines suggest that the version was good
 }
 
 // wasProved reports whether the version was good at some time.
@@ -45,7 +45,7 @@ func (q inquiry) facts() facts {
 		recordedGood:      q.v.verdict.says(Good),
 		recordedEnd:       q.recordedEnd(),
 		resultsForgotten:  q.batchForgotten() || q.batch.Counts.Succeeded == 0,
-		proofLost:         q.proofLost(),
+		seemsProved:       q.seemsProved(),
 	}
 	if verdict := q.v.verdict; verdict != nil {
 		f.keptByMember = verdict.doc.Decided && verdict.covers(q.round())
@@ -182,7 +182,7 @@ func (q inquiry) mayReportEnd(signer string) bool {
 	return isMember || signer == q.v.signer
 }
 
-func (q inquiry) proofLost() bool {
+func (q inquiry) seemsProved() bool {
 	v := q.v
 	namedAsGood := slices.ContainsFunc(q.r.revisions, func(other *Revision) bool { return other.LastGood == v.Number })
 	installations := len(keep(q.r.machines, func(m *machine) bool { return m.has(v.Release).Number == v.Mark().Number }))

@@ -45,6 +45,8 @@ type Summary struct {
 type Ring struct {
 	VersionSummary
 	Counts Counts `json:"counts"`
+	// HasOpenOrders means that a machine has an open order for this version.
+	HasOpenOrders bool `json:"-"`
 }
 
 // VersionSummary describes a version.
@@ -219,7 +221,8 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	}
 	for _, v := range r.candidates() {
 		if counts[v] != nil {
-			sum.Rings = append(sum.Rings, Ring{*r.describe(v), *counts[v]})
+			awaited := slices.ContainsFunc(r.machines, func(m *machine) bool { return standing.IsOpen(m.orderFor(v)) })
+			sum.Rings = append(sum.Rings, Ring{*r.describe(v), *counts[v], awaited})
 			err := r.checkUsable(v)
 			code := fault.CodeOf(err)
 			if (code == CodeHeld || code == CodeUndecided) && *counts[v] == (Counts{}) && v != r.latest() {

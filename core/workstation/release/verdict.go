@@ -78,8 +78,8 @@ func decideState(f facts) (state string, vouched bool) {
 		// 10. Nothing contradicts the former member, but an administrator must confirm the verdict.
 		return Good, true
 
-	case f.proofLost:
-		// 11. Calling the version unproven would give its machines an earlier version.
+	case f.seemsProved:
+		// 11. The proof is lost. Calling the version unproven would give its machines an earlier version.
 		return Undecided, false
 	}
 	// 12. The canaries have not finished.

@@ -12,8 +12,11 @@ import (
 	"fleet.example/fleet/core/workstation/release"
 )
 
-// readWithin limits how long an unreachable depot delays the removal of a machine or a key.
-const readWithin = 10 * time.Second
+// These limit how long a depot can delay the removal of a machine or a key. Writing can need touches of a security key.
+const (
+	readWithin  = 10 * time.Second
+	writeWithin = 30 * time.Second
+)
 
 // RecordVerdicts calls release.Book.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
 // prevent the removal of a stolen machine or key.
@@ -29,7 +32,9 @@ func RecordVerdicts(ctx context.Context, c *command.Call, signKey string, leavin
 		if book == nil {
 			return err
 		}
-		return book.RecordVerdicts(ctx, leaving...)
+		writing, cancel := context.WithTimeout(ctx, writeWithin)
+		defer cancel()
+		return book.RecordVerdicts(writing, leaving...)
 	})
 	if err != nil {
 		c.Notef("fleet: warning: cannot record which versions are good, so fleet may later ask for a decision: %s", fault.Of(err).Msg)
