@@ -26,11 +26,13 @@ import (
 
 type addOptions struct {
 	team.Addition
-	keyFile   string
-	narrowing limitflags.Narrowing
-	on        []string
-	invite    string
-	sync      syncOptions
+	keyFile    string
+	narrowing  limitflags.Narrowing
+	on         []string
+	invite     string
+	keepLimits bool
+	yes        bool
+	sync       syncOptions
 }
 
 func addCommand(b env.Build) *command.Command {
@@ -56,9 +58,12 @@ A member can run anything on all machines. These flags limit the key:
 A limited key logs in by itself. At the plane, it reads states, and submits and cancels its own
 orders. It cannot change the team.
 
-To change the rights of a key, repeat the command with all flags that it should have. --admin,
---admin=false, a new --invite and another --until need no --key. To move the end of only one key,
-give its fingerprint in --key.`,
+For an existing member, the flags replace all rights of the key. With --keep-limits, they change
+only the limits that you give, and a new key gets the limits of the member's other keys. fleet prints
+the rights before and after. If they widen, it asks on a terminal, and warns in a script.
+
+--keep-limits, --admin, --admin=false, a new --invite and another --until need no --key. To change
+only one key with --keep-limits or --until, give its fingerprint in --key.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -66,6 +71,8 @@ give its fingerprint in --key.`,
 			command.String(&opts.keyFile, "key", "", "`FILE` with the public keys of the member"),
 			command.Bool(&opts.Admin, "admin", "let the member sign the list of members").SetAnywhere(&opts.AdminSet),
 			command.String(&opts.invite, "invite", "", "also sync, and write an invitation to the new private `FILE`"),
+			command.Bool(&opts.keepLimits, "keep-limits", "change only the limits that are given, and keep the member's other limits"),
+			command.Bool(&opts.yes, "yes", "do not ask before wider rights"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		).With(opts.limitFlags()...),
 		Run: env.With(b, opts.run),
@@ -95,6 +102,9 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 		return err
 	}
 	change := team.CompareRights(opts.Name, &p.Team().List.Roster, &planned.Roster)
+	if err := opts.printRights(c, p, change); err != nil {
+		return err
+	}
 	if err := opts.confirmWidening(ctx, c, change); err != nil {
 		return err
 	}
@@ -177,13 +187,20 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 	if err := wire.CheckName(opts.Name); err != nil {
 		return nil, fault.Usagef("%q: %s", opts.Name, err)
 	}
+	if opts.keepLimits {
+		return opts.amendedKeys(c)
+	}
 	namesListedKeys := opts.keyFile == "" || hostkey.CheckFingerprint(opts.keyFile) == nil
 	if namesListedKeys && opts.narrowing.OnlyUntil() && len(opts.on) == 0 {
 		return opts.keysWithNewEnd(c)
 	}
 	if opts.keyFile == "" {
-		if !opts.AdminSet && opts.invite == "" || c.FirstGiven(opts.limitFlags()) != "" {
-			return nil, fault.Usagef("--key is missing").WithSteps(remedy.Fix("ask " + opts.Name + " for a public key, such as ~/.ssh/id_ed25519.pub"))
+		missing := fault.Usagef("--key is missing").WithSteps(remedy.Fix("ask " + opts.Name + " for a public key, such as ~/.ssh/id_ed25519.pub"))
+		if c.FirstGiven(opts.limitFlags()) != "" {
+			return nil, missing.AddSteps(remedy.Fix("to change only these limits of an existing member, add --keep-limits"))
+		}
+		if !opts.AdminSet && opts.invite == "" {
+			return nil, missing
 		}
 		return nil, nil
 	}

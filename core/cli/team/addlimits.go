@@ -119,19 +119,6 @@ func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 	return keys, err
 }
 
-// confirmWidening guards against a command that lacks some of the member's limits.
-func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, change team.RightsChange) error {
-	var gains []string
-	for _, gain := range change.Gains() {
-		gains = append(gains, string(gain))
-	}
-	if len(gains) == 0 {
-		return nil
-	}
-	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(gains, "; "))
-	return c.Agree(ctx, false, "Give "+opts.Name+" these wider rights (yes/no)? ")
-}
-
 // updatePlane gives a member who can log in already the role and the limits of the list.
 func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()

@@ -86,7 +86,8 @@ func untilCell(a team.Access) string {
 // printGaps says where a key of the list has less or more than it should.
 func printGaps(out *command.Text, a team.Access) {
 	if len(a.Lacking) > 0 {
-		out.Printf("these machines match %s now, and lack %s's key: %s; to add them, repeat its fleet team add with all its limits\n", a.Selector, a.Name, foldNames(a.Lacking))
+		out.Printf("these machines match %s now, and lack %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),
+			command.Quote("fleet", "team", "add", a.Name, "--key", a.Key, "--keep-limits", "--on", a.Selector))
 	}
 	if len(a.OlderAgents) > 0 {
 		out.Printf("these agents are too old for %s's limits, and run nothing for the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))

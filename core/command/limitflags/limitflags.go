@@ -2,6 +2,7 @@
 package limitflags
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -95,17 +96,62 @@ func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Sig
 
 // limits returns the limits that the flags give, or nil.
 func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
-	confines := len(n.commands)+len(n.scripts) > 0
-	switch {
-	case n.view && (confines || len(n.fetch) > 0 || n.ordersOnly):
-		return nil, fault.Usagef("--view excludes all other rights").WithHint("leave it out, because every key of a team can read states")
-	case n.files && len(n.scripts) == 0:
-		return nil, fault.Usagef("--allow-files needs --allow-script")
-	case len(n.releases) > 0 && !confines:
-		return nil, fault.Usagef("--allow-release needs --allow-script or --allow")
-	case !confines && !n.untilSet && !n.view && len(n.fetch) == 0:
-		return nil, nil
+	limits, err := n.parse(now)
+	if err != nil || isEmpty(limits) {
+		return nil, err
 	}
+	return limits, n.check(limits)
+}
+
+func isEmpty(limits *wire.SignerLimits) bool {
+	return limits.Until.IsZero() && !wire.Signer{Limits: limits}.Confined()
+}
+
+// check refuses limits that contradict each other.
+func (n *Narrowing) check(limits *wire.SignerLimits) error {
+	confines := len(limits.Commands)+len(limits.Scripts) > 0
+	switch {
+	case limits.View && (confines || len(limits.Fetch) > 0 || n.ordersOnly):
+		return fault.Usagef("--view excludes all other rights").WithHint("leave it out, because every key of a team can read states")
+	case limits.Files && len(limits.Scripts) == 0:
+		return fault.Usagef("--allow-files needs --allow-script")
+	case len(limits.Releases) > 0 && !confines:
+		return fault.Usagef("--allow-release needs --allow-script or --allow")
+	}
+	return nil
+}
+
+// Amend returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other limits stay.
+func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
+	given, err := n.parse(now)
+	if err != nil {
+		return key, err
+	}
+	key.OrdersOnly = key.OrdersOnly || n.ordersOnly
+	if isEmpty(given) {
+		return key, nil
+	}
+	limits := *cmp.Or(key.Limits, given)
+	replaceIfGiven(&limits.Commands, given.Commands)
+	replaceIfGiven(&limits.Scripts, given.Scripts)
+	replaceIfGiven(&limits.Releases, given.Releases)
+	replaceIfGiven(&limits.Fetch, given.Fetch)
+	limits.Files = limits.Files || given.Files
+	limits.View = limits.View || given.View
+	limits.Until = cmp.Or(given.Until, limits.Until)
+	key.OrdersOnly = true
+	key.Limits = &limits
+	return key, n.check(&limits)
+}
+
+func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given []T) {
+	if len(given) > 0 {
+		*values = given
+	}
+}
+
+// parse returns the values of the flags. It does not check their combination.
+func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 	limits := &wire.SignerLimits{Files: n.files, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
 	for _, name := range limits.Releases {
 		if err := wire.CheckReleaseName(name); err != nil {

@@ -49,6 +49,44 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 	return list, nil
 }
 
+// WithPresentRights returns the named keys with the rights that the member has now, or all of the member's keys if none
+// is named. A listed key needs only its fingerprint. A new key gets the rights of the member's other keys.
+func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer) (keys []wire.Signer, _ error) {
+	listed := ListedKeys(roster, a.Name)
+	if len(listed) == 0 {
+		return nil, noMember(a.Name)
+	}
+	rightsDiffer := slices.ContainsFunc(listed, func(key teamlist.Key) bool { return !key.SameRights(listed[0].Signer) })
+	listKeys := remedy.Look("to list the keys", "team", "status")
+	if len(named) == 0 {
+		if rightsDiffer {
+			return nil, fault.Usagef("--key is missing, because the keys of %s have different rights", a.Name).WithSteps(listKeys)
+		}
+		for _, key := range listed {
+			keys = append(keys, key.Signer)
+		}
+	}
+	for _, key := range named {
+		present, isListed := teamlist.FindKey(listed, key.Fingerprint)
+		switch {
+		case !isFull(key):
+			return nil, fault.Usagef("the line of the key %s has limits, so --keep-limits cannot be used", key.Fingerprint)
+		case isListed:
+			key = present.Signer
+		case key.Key == "":
+			return nil, fault.Usagef("the list has no key %s of %s", key.Fingerprint, a.Name).WithSteps(listKeys)
+		case rightsDiffer:
+			return nil, fault.Usagef("the keys of %s have different rights, so a new key cannot copy them", a.Name).
+				WithSteps(remedy.Fix("omit --keep-limits, and give all limits of the new key"), listKeys)
+		default:
+			key.OrdersOnly = listed[0].OrdersOnly
+			key.Limits = listed[0].Limits
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
 // warnAtPercent is the share of a limit from which an addition warns.
 const warnAtPercent = 75
 

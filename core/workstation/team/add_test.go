@@ -57,3 +57,29 @@ func TestAdditionOfKey(t *testing.T) { // R46
 		}
 	}
 }
+
+func TestKeysWhoseLimitsAreKept(t *testing.T) { // R46
+	narrowed := signerOf("laptop")
+	narrowed.OrdersOnly = true
+	for name, test := range map[string]struct {
+		member string
+		named  []wire.Signer
+		want   string // the limited key, or "" for a refusal
+	}{
+		"all keys":                  {"stu", nil, "stu"},
+		"a new key":                 {"stu", []wire.Signer{signerOf("laptop")}, "laptop"},
+		"one of different keys":     {"mo", []wire.Signer{{Fingerprint: fp("phone")}}, "phone"},
+		"all of different keys":     {"mo", nil, ""},
+		"new beside different keys": {"mo", []wire.Signer{signerOf("laptop")}, ""},
+		"an unknown fingerprint":    {"stu", []wire.Signer{{Fingerprint: fp("mo")}}, ""},
+		"a line with limits":        {"stu", []wire.Signer{narrowed}, ""},
+		"a misspelled member":       {"sut", []wire.Signer{signerOf("laptop")}, ""},
+	} {
+		keys, err := Addition{Name: test.member}.WithPresentRights(&office().List.Roster, test.named)
+		if (err != nil) != (test.want == "") {
+			t.Errorf("%s: got %v", name, err)
+		} else if err == nil && (keys[0].Key != signerOf(test.want).Key || !keys[0].Confined()) {
+			t.Errorf("%s: got %+v", name, keys)
+		}
+	}
+}

@@ -50,6 +50,11 @@ const (
 	GainTime        Gain = "keep access longer"
 )
 
+// DropsLimit reports whether a forgotten flag can be the cause of the gain.
+func (g Gain) DropsLimit() bool {
+	return slices.Contains([]Gain{GainMember, GainAnything, GainAllMachines, GainNoEnd}, g)
+}
+
 // RightsChange has the keys of one member before and after a change of the list.
 type RightsChange struct{ Before, After []teamlist.Key }
 

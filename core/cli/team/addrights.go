@@ -1,0 +1,116 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// amendedKeys returns the keys for --keep-limits.
+func (opts *addOptions) amendedKeys(c *command.Call) ([]wire.Signer, error) {
+	p, err := teamcall.Plane(c)
+	if err != nil {
+		return nil, err
+	}
+	var named []wire.Signer
+	switch {
+	case wire.IsFingerprint(opts.keyFile):
+		named = []wire.Signer{{Fingerprint: strings.TrimSuffix(opts.keyFile, "=")}}
+	case opts.keyFile != "":
+		if named, err = keyring.ReadKeyFile(c, "--key", opts.keyFile); err != nil {
+			return nil, err
+		}
+	}
+	keys, err := opts.WithPresentRights(&p.Team().List.Roster, named)
+	if err != nil {
+		return nil, err
+	}
+	for i := range keys {
+		if keys[i], err = opts.narrowing.Amend(keys[i], time.Now()); err != nil {
+			return nil, fmt.Errorf("with --keep-limits: %w", err)
+		}
+	}
+	return keys, nil
+}
+
+// printRights prints an existing member's keys before and after the change.
+func (opts *addOptions) printRights(c *command.Call, p *operator.Plane, change team.RightsChange) error {
+	if len(change.Before) == 0 || c.WantsJSON() {
+		return nil
+	}
+	machines, err := factory.Of(c).Dirs.TeamMachines(p.Team())
+	if err != nil {
+		return err
+	}
+	for _, key := range change.After {
+		before := "not in the list"
+		if earlier, listed := teamlist.FindKey(change.Before, key.Fingerprint); listed {
+			before = describeRights(earlier, machines)
+		}
+		c.Notef("%s's key %s", opts.Name, key.Fingerprint)
+		if after := describeRights(key, machines); after == before {
+			c.Notef("  unchanged: %s", after)
+		} else {
+			c.Notef("  before: %s\n  after:  %s", before, after)
+		}
+	}
+	return nil
+}
+
+func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
+	work := "run anything"
+	switch {
+	case key.Admin:
+		work = "administrator, run anything"
+	case key.Kind() == wire.SignerFull:
+		work = "member, run anything"
+	case key.Confined():
+		work = signerfile.DescribeWork(key.Signer)
+	}
+	where := "all machines"
+	if key.Limits != nil && len(key.Limits.On) > 0 {
+		var names []string
+		for _, m := range machines {
+			if key.CountsOn(m.Address) {
+				names = append(names, m.Label())
+			}
+		}
+		where = cmp.Or(foldNames(names), "no machine")
+	}
+	end := "with no end"
+	if !key.End().IsZero() {
+		end = "until " + key.Limits.Until.Shown()
+	}
+	return work + ", on " + where + ", " + end
+}
+
+// confirmWidening guards against a command that lacks some of the member's limits.
+func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, change team.RightsChange) error {
+	gains := change.Gains()
+	if len(gains) == 0 {
+		return nil
+	}
+	var texts []string
+	for _, gain := range gains {
+		texts = append(texts, string(gain))
+	}
+	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(texts, "; "))
+	if slices.ContainsFunc(gains, team.Gain.DropsLimit) {
+		c.Notef("  without --keep-limits, the command drops each limit that it does not repeat")
+	}
+	return c.Agree(ctx, opts.yes, "Give "+opts.Name+" these wider rights (yes/no)? ")
+}
