@@ -50,17 +50,26 @@ func TestTeamWorksWithoutGit(t *testing.T) { // R46, R49
 	ada.must("fleet", "login", "--invite-file", dana.dir+"/ada.invite")
 	ada.prints("from mo", "order", "output", "kiosk-north/greeting")
 	stopDepot()
-	dana.fails(8, "", "team", "rm", "mo")
+	boss := dana.newComputer("boss")
+	dana.fails(8, "only after the depot has stored", "team", "add", "boss", "--key", boss.key+".pub", "--invite", dana.dir+"/boss.invite")
+	dana.must("fleet", "run", "kiosk-north", "--", "true")
+	dana.nothing(h, "dana", "grep -F '"+strings.Fields(dana.readFile("boss/.ssh/id_ed25519.pub"))[1]+"' "+dataGlob+"/signers")
+	dana.fails(8, "cannot publish", "team", "rm", "mo")
 	key := strings.Fields(dana.readFile("mo/.ssh/id_ed25519.pub"))[1]
 	dana.nothing(h, "dana", "grep -F '"+key+"' "+dataGlob+"/signers")
 
 	// The depot is back without the removal, which the machine has confirmed.
 	dana.startDepot()
 	ada.showsSoon("or in another team: kiosk-north", "team", "status")
-	ada.fails(9, "team_list_older", "run", "kiosk-north", "--json", "--", "true")
+	ada.prints("private", "run", "kiosk-north", "--id", "meanwhile", "--", "echo", "private")
+	ada.prints("shell", "exec", "--via-depot", "kiosk-north", "--", "echo", "shell")
+	ada.fails(9, "team_list_older", "run", "-l", "role=kiosk", "--release", "till=v3", "--json", "--", "true")
 	ada.fails(9, "team_list_older", "team", "add", "mo", "--admin=false", "--json")
 	dana.must("fleet", "label", "kiosk-north", "site=after-removal")
 	dana.must("fleet", "team", "rm", "mo")
+	if r := dana.run("fleet", "order", "output", "kiosk-north/meanwhile"); strings.Contains(r.out, "private") {
+		t.Error("the output is sealed for a key that the removed member has")
+	}
 	ada.must("fleet", "run", "-l", "site=after-removal", "--", "true")
 	mo.run("fleet", "team", "status")
 	dana.wantNowhere("after-removal", dana.dir+"/mo")

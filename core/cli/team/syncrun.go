@@ -87,24 +87,45 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 		s.withoutPlane(ctx)
 		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
+	s.noteUnstored()
 	if s.depotErr != nil && ctx.Err() == nil {
 		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
 	}
 	return err
 }
 
+// leavesOutAddition reports whether this computer has a list or a key that the machines do not get in this run.
+func (s *syncRun) leavesOutAddition() bool {
+	all, _ := s.plane.Lists().InForce() // newRun has reported the error
+	return all != nil && (all.Head.Digest != s.InForce.Head.Digest || len(all.Keys) != len(s.InForce.Keys))
+}
+
+// noteUnstored says what a change that the depot lacks means for the machines and the colleagues.
+func (s *syncRun) noteUnstored() {
+	if !s.begun || !s.plane.Team().Mode().InDepot() {
+		return
+	}
+	if s.leavesOutAddition() {
+		s.call.Notef("fleet: machines get new rights only after the depot has stored them; when it is back, run: fleet team sync")
+	}
+	if team.IsUnstoredList(factory.Of(s.call).Dirs, s.InForce.Head) {
+		s.call.Notef("fleet: the machines get this list before the depot. Your colleagues can still give orders, but cannot publish or change the team until you run, with the depot back: fleet team status")
+	}
+}
+
 // newRun returns a run that has no machines yet.
 func (opts *syncOptions) newRun(c *command.Call, p *operator.Plane) (*syncRun, error) {
-	list, err := p.Lists().ForMachines()
+	lists := p.Lists().Deliverable
+	if opts.TakeOver { // the depot may refuse this side of a fork until it is taken over too
+		lists = p.Lists().InForce
+	}
+	inForce, err := lists()
 	if err != nil {
 		return nil, err
 	}
+	list := p.Lists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
-	inForce, err := p.Lists().InForce()
-	if err != nil {
-		return nil, err
-	}
-	s := &syncRun{Delivery: team.Delivery{List: *list, InForce: inForce}, opts: opts, call: c, plane: p,
+	s := &syncRun{Delivery: team.Delivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
 		hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
 		s.List.AuthorizedKeys = opts.AuthorizedKeys
@@ -174,6 +195,8 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 		return false, nil
 	case team.IsUnstoredList(factory.Of(s.call).Dirs, s.InForce.Head): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(factory.Of(s.call).StoreAgain(ctx, s.plane)) == factory.CodeUnstored, nil
+	case s.leavesOutAddition(): // the depot has already stored the list that the machines get
+		return false, nil
 	case err != nil:
 		return false, err
 	}

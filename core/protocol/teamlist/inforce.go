@@ -114,6 +114,12 @@ func (c *Chain) advance(from *Signed, to Digest, files []File) (*Chain, error) {
 	return c, nil
 }
 
+// At returns what is in force under one of h.Lists, with only these additions.
+func (h *InForce) At(head *Signed, additions []File) *InForce {
+	withoutHistory := &Chain{first: h.chain.first, lists: h.chain.lists} // the history also has the later lists
+	return withoutHistory.keysInForceAt(head, additions)
+}
+
 // Has reports whether a list is the one in force, or one before it.
 func (h *InForce) Has(d Digest) bool {
 	_, known := h.chain.history.Lists[d]

@@ -25,7 +25,7 @@ const (
 // addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
 // false report makes the machine refuse the order.
 func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
-	inForce, err := p.by.Plane.Lists().InForce()
+	inForce, err := p.by.Plane.Lists().Deliverable()
 	if inForce == nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	for i, e := range entries {
 		ids[i] = e.ID
 	}
-	if about := p.request.About; about == nil || about.Kind != wire.KindSigners { // a take-over is the remedy
+	if slices.ContainsFunc(entries, p.needsLatestList) {
 		if err := p.by.Plane.Lists().CheckNotWithheld(ctx, p.by.Client); err != nil {
 			return err
 		}
@@ -61,6 +61,13 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 		}
 	}
 	return nil
+}
+
+// needsLatestList reports whether an order has a version or a colleague's work. A list that this computer lacks may
+// have removed the author. The person's own orders need no such list.
+func (p *Plan) needsLatestList(a *Addressee) bool {
+	isOfColleague := a.job.Author != "" && a.job.Author != p.by.Plane.Login().Key()
+	return a.order.Release != nil || isOfColleague
 }
 
 // withLists returns the signature with the update before it. If the order has no room for all lists, it leaves out the

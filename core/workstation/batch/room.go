@@ -192,9 +192,15 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	for i, a := range addressees {
 		ids[i] = a.ID
 	}
-	if err := c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
+	var err error
+	if c.Plane.Membership().FollowsDepot() { // the depot can withhold a removal, so any machine's report counts
+		err = c.Plane.Lists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
+	} else if err = c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
+		err = fmt.Errorf("%w; %s", err, operator.PullHint)
+	}
+	if err != nil {
 		c.lacksList = true
-		c.Progress.Notef("fleet: only this computer can read the output: %s; %s", err, operator.PullHint)
+		c.Progress.Notef("fleet: only this computer can read the output: %s", err)
 	}
 }
 

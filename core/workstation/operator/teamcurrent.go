@@ -23,7 +23,7 @@ const PullHint = "if your team's directory is in git, pull it first"
 var PullStep = remedy.Fix(PullHint)
 
 // CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later
-// list than the depot has brought. The caller must then sign nothing.
+// list than the depot has brought. The caller must then sign no version, and no colleague's work.
 func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
 	if !s.plane.Membership().FollowsDepot() {
 		return nil
@@ -32,8 +32,8 @@ func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client)
 }
 
 // CheckLatest returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
-// That list may have removed somebody who has the team's key, so the caller must seal nothing for the team (R46). A party
-// that does not answer shows nothing. d can be nil.
+// That list may have removed somebody who has the team's key, so the caller must seal nothing for the team (R46). It skips
+// a party that is unreachable. d can be nil.
 func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
 	inForce, err := s.InForce()
 	if inForce == nil {

@@ -53,22 +53,33 @@ func (s Lists) InForce() (*teamlist.InForce, error) {
 	return s.plane.team.inForce, nil
 }
 
+// Deliverable is InForce without the additions that still wait for the team's depot. Machines get only these lists.
+func (s Lists) Deliverable() (*teamlist.InForce, error) {
+	inForce, err := s.InForce()
+	if err != nil || !s.plane.Team().Mode().InDepot() {
+		return inForce, err
+	}
+	return teamdir.Outbox(filepath.Join(s.plane.team.state, TeamOutboxDir)).Deliverable(inForce), nil
+}
+
 // ForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
 func (s Lists) ForMachines() (*signerfile.TeamList, error) {
-	v := s.plane.Team()
-	if v == nil {
-		return nil, nil
-	}
-	if !v.Mode().HasChain() {
-		return new(teamdir.ForMachines(v)), nil
-	}
-	inForce, err := s.InForce()
-	if err != nil {
+	inForce, err := s.Deliverable()
+	if err != nil || s.plane.Team() == nil {
 		return nil, err
+	}
+	return new(s.Flatten(inForce)), nil
+}
+
+// Flatten returns a result of InForce or Deliverable in the form that ForMachines has. The plane must have a team.
+func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
+	v := s.plane.Team()
+	if inForce == nil {
+		return teamdir.ForMachines(v)
 	}
 	list := inForce.Flat(inForce.ForNewParty())
 	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
-	return &list, nil
+	return list
 }
 
 // TeamUndecided returns the error for a checkout that lacks the accepted list, or has a fork. It says how to go on.

@@ -39,6 +39,8 @@
 //  9. A computer uploads only what it has written or fetched, and the lists that these follow. A file is in the Outbox
 //     before it is in the directory, and leaves the outbox after the ledger has it. A crash can only repeat an upload.
 //  10. A fetched file has a name that its content decides, so it replaces no other file. Their total is limited.
+//  11. A machine gets no list before the depot has it, unless that list or a later one takes a right away. Colleagues
+//     cannot publish while a machine has a list that they cannot fetch, and only a removal is worth that.
 //
 // # Teams without a chain
 //

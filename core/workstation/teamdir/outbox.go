@@ -58,8 +58,10 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 }
 
 // HasList reports whether a list waits.
-func (o Outbox) HasList(list *teamlist.Signed) bool {
-	_, err := os.Lstat(o.path(chainListFile(list)))
+func (o Outbox) HasList(list *teamlist.Signed) bool { return o.has(chainListFile(list)) }
+
+func (o Outbox) has(name string) bool {
+	_, err := os.Lstat(o.path(name))
 	return err == nil
 }
 
@@ -80,4 +82,32 @@ func (o Outbox) files() (map[string]teamlist.File, error) {
 		files[strings.Replace(base, " ", "/", 1)] = f
 	}
 	return files, err
+}
+
+// Deliverable returns the part of a computer's lists that machines may get (invariant 11). It leaves out the added keys that
+// wait in the outbox, and the latest lists while they wait there and take no right away.
+func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
+	if o.Len() == 0 {
+		return inForce
+	}
+	head := inForce.Head
+	for o.HasList(head) && onlyAdds(inForce, head) {
+		head = inForce.List(head.Previous[0])
+	}
+	var stored []teamlist.File
+	for _, added := range inForce.Added {
+		signer, _ := teamlist.FindKey(inForce.Keys, added.Signer)
+		if added.File != nil && !o.has(additionFile(signer.Comment, added.File)) {
+			stored = append(stored, added.File)
+		}
+	}
+	return inForce.At(head, stored)
+}
+
+// onlyAdds reports whether a list keeps all rights of the list before it. That is never so for a first list or a merge.
+func onlyAdds(inForce *teamlist.InForce, list *teamlist.Signed) bool {
+	if len(list.Previous) != 1 {
+		return false
+	}
+	return inForce.List(list.Previous[0]).Within(&list.Roster)
 }
