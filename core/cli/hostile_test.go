@@ -77,7 +77,7 @@ var hostileLines = map[string]string{
 	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
 	// this computer. They print through the same types as the other commands.
 	"proxy show": "", "proxy set": "",
-	"team merge": "", "team init": "", "team use": "", "team save": "", "team allow": "", "team forget": "",
+	"team backup": "", "team recover": "", "team merge": "", "team init": "", "team use": "", "team save": "", "team allow": "", "team forget": "",
 	"release ls": "", "release sync": "", "release back": "", "release rm": "", "release keep": "", "release promote": "", "release get": "",
 	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",

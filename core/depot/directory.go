@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -36,7 +37,7 @@ type Pack struct {
 	Key    string `json:"key,omitempty"`
 }
 
-// Envelope has private keys of the team, sealed for the age key of an invitation. The depot gives it only to one SSH key.
+// Envelope has private keys of the team, sealed for an invitation or as a backup. The depot gives it only to one SSH key.
 type Envelope struct {
 	Invitation string    `json:"invitation"` // a result of InvitationName
 	For        string    `json:"for"`        // a fingerprint
@@ -105,4 +106,24 @@ func (b BuiltIn) AddToDirectory(ctx context.Context, deposit Deposit) error {
 func (b BuiltIn) UseUpInvitation(ctx context.Context, name string) error {
 	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, limit: maxText})
 	return err
+}
+
+// PathOwnTeams returns the IDs of the teams in which a key is an administrator's, one on each line (POST SignedRequest,
+// with a PassRequest that names no team).
+const PathOwnTeams = "/v1/own-teams"
+
+// ErrNoOwnTeams means that the built-in depot does not know PathOwnTeams.
+var ErrNoOwnTeams = errors.New("depotd is too old to find your team; update the package fleet-plane on its host")
+
+// OwnTeams asks PathOwnTeams. "sign" is as in Pass. The caller must validate the IDs.
+func (b BuiltIn) OwnTeams(ctx context.Context, sign func(message []byte) ([]byte, error)) ([]string, error) {
+	body, err := b.signPassRequest("", sign)
+	if err != nil {
+		return nil, err
+	}
+	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, body: [][]byte{body}, limit: maxText, silence: ReserveWithin})
+	if missing(err) {
+		return nil, ErrNoOwnTeams
+	}
+	return strings.Fields(string(text)), err
 }

@@ -75,16 +75,20 @@ func (p *Pass) renewOnce(ctx context.Context, c *Client) error {
 	return p.failure
 }
 
+func (c *Client) signPassRequest(team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
+	text, err := json.Marshal(PassRequest{Pin: c.pin, Team: team, SignedAt: time.Now().UTC()})
+	if err != nil {
+		return nil, err
+	}
+	signature, err := sign(text)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+}
+
 func (p *Pass) renew(ctx context.Context, c *Client) error {
-	text, err := json.Marshal(PassRequest{Pin: c.pin, Team: p.Team, SignedAt: time.Now().UTC()})
-	if err != nil {
-		return err
-	}
-	signature, err := p.Sign(text)
-	if err != nil {
-		return err
-	}
-	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	body, err := c.signPassRequest(p.Team, p.Sign)
 	if err != nil {
 		return err
 	}

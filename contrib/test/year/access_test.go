@@ -1,6 +1,8 @@
 package year
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -175,5 +177,25 @@ func TestRemovedKeyIsNamedForMachineOutsideTeam(t *testing.T) {
 		w.wake(m)
 		w.mustf(dana, "%s", line)
 		w.settle()
+	})
+}
+
+func TestSoleAdministratorRecoversOnNewLaptop(t *testing.T) { // R46
+	playStory(t, func(w *world, dana, mo *person) {
+		w.publish(dana, logger, allLoggers, "")
+		w.exits(0, dana, "fleet team rm mo", "sealed for your SSH key")
+		w.people = without(w.people, mo)
+		recovery := regexp.MustCompile(`fleet team recover .*`).FindString(w.mustf(dana, "fleet team backup").screen)
+		w.rest()
+
+		w.mustf(dana, "fleet team forget")
+		w.exits(0, dana, "fleet", "a team that this computer lacks", "fleet team recover")
+
+		for _, lost := range []string{".local", ".cache", "fleet-team"} {
+			w.check(os.RemoveAll(filepath.Join(dana.home, lost)))
+		}
+		w.typeHint(dana, recovery)
+		w.publish(dana, logger, allLoggers, "")
+		w.requireContent(dana)
 	})
 }

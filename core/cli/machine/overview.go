@@ -127,7 +127,11 @@ func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error 
 		head += fmt.Sprintf("; depot %d%% full", s.Usage.Percent())
 	}
 	lines := itemLines(items, isGreeting)
-	if len(items) == 0 {
+	switch {
+	case len(items) > 0:
+	case s.LacksTeam:
+		lines = []string{"The plane reports no problem. This computer lacks the machines' team, so it cannot check members and releases."}
+	default:
 		lines = contentLines(n, s.Caller)
 	}
 	for _, line := range append([]string{head}, lines...) {

@@ -93,6 +93,7 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 func (s *survey) readTeam(ctx context.Context) error {
 	v := s.plane.Team()
 	if v == nil {
+		s.LacksTeam = team.MachinesHaveTeam(ctx, s.client)
 		return nil
 	}
 	remains, err := team.ReportedRemains(ctx, s.session(), s.client)

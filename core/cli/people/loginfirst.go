@@ -82,7 +82,10 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 		return err
 	}
 	c.Stdout.Printf("your team is in %s\n", dir)
-	c.Notef("Machines obey only the team's keys. While you are its only member, keep a backup of your SSH key, %s and %s.", dir, state)
+	if advice := team.SoleAdminAdvice(p.Team(), p.Login().Key()); advice != "" {
+		c.Notef("Machines obey only the team's keys. While you are its only member, keep a backup of your SSH key, %s and %s.", dir, state)
+		c.Notef("%s", advice)
+	}
 	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite", team.WithGit(p.Team(), "put its directory into git, and "))
 	return nil
 }
@@ -112,6 +115,10 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
 	case v != nil || c.WantsJSON():
+		return "", nil
+	}
+	if _, client, err := factory.Of(c).Connect(); err == nil && team.MachinesHaveTeam(ctx, client) {
+		c.Notef("The machines already obey a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}
 	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))

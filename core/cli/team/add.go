@@ -74,7 +74,7 @@ only one key with --keep-limits or --until, give its fingerprint in --key.`,
 			command.Bool(&opts.keepLimits, "keep-limits", "change only the limits that are given, and keep the member's other limits"),
 			command.Bool(&opts.yes, "yes", "do not ask before wider rights"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
-		).With(opts.limitFlags()...),
+		).With(opts.limitFlags().For("limits")...),
 		Run: env.With(b, opts.run),
 	}
 }

@@ -13,9 +13,10 @@ import (
 )
 
 type initOptions struct {
-	dir     string
-	signKey string
-	git     bool
+	dir         string
+	signKey     string
+	git         bool
+	noKeyBackup bool
 }
 
 func initCommand() *command.Command {
@@ -31,8 +32,12 @@ a depot, you share it through git. Add your colleagues with fleet team add.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},
-		Flags:      command.JSONFlags(false).With(gitFlag(&opts.git), keyring.Flag(&opts.signKey)),
-		Run:        opts.run,
+		Flags: command.JSONFlags(false).With(
+			gitFlag(&opts.git),
+			command.Bool(&opts.noKeyBackup, "no-key-backup", "decline the backup of fleet team backup from the start"),
+			keyring.Flag(&opts.signKey),
+		),
+		Run: opts.run,
 	}
 }
 
@@ -48,13 +53,15 @@ func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	session := factory.TeamSession(c, p, opts.signKey)
 	session.PrefersGit = opts.git
+	session.NoKeyBackup = opts.noKeyBackup
 	if err := team.Start(ctx, session, dir); err != nil {
 		return err
 	}
 	if err := teamcall.OfferAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}
-	return printTeam(c, p, commitFirst(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite")
+	return printTeam(c, p, commitFirst(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
+		team.SoleAdminAdvice(p.Team(), p.Login().Key()))
 }
 
 func gitFlag(into *bool) command.Flag {

@@ -132,7 +132,7 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	}
 	var planeErr error
 	doc.Remains, planeErr = findRemains(ctx, c, p)
-	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
+	if err := c.Show(doc, nil, func() error { return doc.print(c, p) }); err != nil {
 		return err
 	}
 	switch {
@@ -144,7 +144,8 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	return nil
 }
 
-func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
+func (doc teamDoc) print(c *command.Call, p *operator.Plane) error {
+	v := p.Team()
 	if doc.InDepot {
 		c.Stdout.Printf("%s\nThe depot keeps the directory. The team's pin is %s\n\n", doc.summary(), doc.Pin)
 	} else {
@@ -176,6 +177,9 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 	doc.noteUnconfirmed(c)
 	if len(doc.OwnNames) > 0 {
 		c.Stdout.Printf("%s\n", team.OwnNamesAdvice(doc.OwnNames))
+	}
+	if advice := team.SoleAdminAdvice(v, p.Login().Key()); advice != "" {
+		c.Stdout.Printf("%s\n", advice)
 	}
 	printDisputes(c, doc.Remains)
 	printRemains(c.Stdout, doc.Remains)

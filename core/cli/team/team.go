@@ -21,6 +21,7 @@ follow that list.`,
 		Sub: []*command.Command{
 			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), removeCommand(b),
 			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowCommand(), forgetCommand(),
+			backupCommand(), recoverCommand(),
 		},
 	}
 }

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -110,16 +112,48 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return refusal{http.StatusForbidden, "your SSH key is not in the list that it has of this team, or has expired"}
 	}
+	if err := s.checkPassRequest(signed.Text, team.Head.Team); err != nil {
+		return err
+	}
+	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLife), Signer: signer})
+	io.WriteString(w, room.PassFor(team.Head.Team).Reveal())
+	return nil
+}
+
+func (s *Server) checkPassRequest(text []byte, team string) error {
 	var request depot.PassRequest
-	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() || request.Team != team.Head.Team {
+	if json.Unmarshal(text, &request) != nil || request.Pin != s.Pin() || request.Team != team {
 		return errSignature
 	}
 	if s.now().Sub(request.SignedAt).Abs() > maxRequestAge {
 		return errClocks
 	}
-	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLife), Signer: signer})
-	io.WriteString(w, room.PassFor(request.Team).Reveal())
 	return nil
+}
+
+func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
+	var signed depot.SignedRequest
+	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
+		return errNotValid
+	}
+	keys, err := s.knownKeys()
+	if err != nil {
+		return err
+	}
+	signer, err := s.verify(keys, wire.NamespacePass, signed)
+	if err != nil {
+		return err
+	}
+	if err := s.checkPassRequest(signed.Text, ""); err != nil {
+		return err
+	}
+	teams, err := s.chainedTeams()
+	for _, id := range slices.Sorted(maps.Keys(teams)) {
+		if teams[id].Head.IsAdmin(signer) {
+			fmt.Fprintln(w, id)
+		}
+	}
+	return err
 }
 
 // presentKey returns the key of the team that a request's token stands for. The token must be for one of the slots.

@@ -63,6 +63,7 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
 	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
 
+	mux.Handle("POST "+depot.PathOwnTeams, s.handle(s.listOwnTeams))                                     // a signer
 	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.handle(s.givePass))                        // a present key of that team
 	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                         // the holder of its pass
 	mux.Handle("POST "+depot.PathDirectories+"{team}", s.handle(s.addToDirectory))                       // the same, with all rights

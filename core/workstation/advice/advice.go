@@ -40,6 +40,7 @@ type Facts struct {
 	HasDepot      bool
 	Usage         *depot.Usage
 	Team          *Team // nil without a team
+	LacksTeam     bool  // the machines follow a team that this computer does not have
 	Releases      []release.Summary
 	ReleasesErr   error
 	Outdated      joinfiles.Names

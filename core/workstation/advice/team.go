@@ -74,6 +74,9 @@ func withoutEach(names, others []string) []string {
 }
 
 func (f *Facts) team() []Item {
+	if f.LacksTeam && f.Caller.Role != "" { // a token that only monitors needs no team
+		return []Item{item("team_missing", "the machines obey a team that this computer lacks", team.JoinSteps(f.HasDepot)...)}
+	}
 	if f.Team == nil {
 		return nil
 	}

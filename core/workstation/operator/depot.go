@@ -139,7 +139,7 @@ func DepotFault(err error) error {
 		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", PullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
 		return fault.Of(err).WithHint(PullHint)
-	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories):
+	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories), errors.Is(err, depot.ErrNoOwnTeams):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)

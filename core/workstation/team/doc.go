@@ -42,6 +42,7 @@
 //	leaver.go           which accounts and keys at the plane end with a removal
 //	confirmed.go        whether a machine has confirmed a removal
 //	distrustdepot.go    the team's depot after a removal with --distrust
+//	keybackupplan.go    whether the depot keeps the team's key for a sole administrator
 //	names.go            a machine's name, and whether a person has confirmed it
 //	restoredplan.go     what a restored plane must repeat
 package team

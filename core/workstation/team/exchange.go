@@ -148,6 +148,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	earlierPass := m.Pass.Token.Digest()
 	current, err := m.IsCurrent(ctx, v)
 	if current {
+		m.tendKeyBackup(ctx, s)
 		return false, nil
 	}
 	if err == nil {
@@ -180,6 +181,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
 		s.Notef("fleet: the depot lacks %s in %s; their signer stores them with: fleet team save --all", view.Count(strays, "file", "files"), v.Dir)
 	}
+	m.tendKeyBackup(ctx, s)
 	return false, m.Settle(ctx, &editor.Accepted.View)
 }
 

@@ -39,6 +39,8 @@ type Session struct {
 	LastRead *atomic.Pointer[teamdir.Accepted]
 	// PrefersGit keeps the directory of a new or upgraded team out of the depot.
 	PrefersGit bool
+	// NoKeyBackup declines the key backup of a new team.
+	NoKeyBackup bool
 }
 
 // noteToCommit prints a reminder to commit files, unless the depot carries the directory.

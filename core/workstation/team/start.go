@@ -51,6 +51,11 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 	if err != nil {
 		return err
 	}
+	if s.NoKeyBackup {
+		if err := keepDeclined(s.Dirs, v.List.Team, true); err != nil {
+			return err
+		}
+	}
 	if err := s.Choose(v, func(choice *operator.TeamChoice) { choice.Dir = dir }); err != nil {
 		return err
 	}

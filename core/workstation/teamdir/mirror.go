@@ -98,11 +98,17 @@ func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
 // DepotList returns the list that the depot has named in its last answer.
 func (m *Mirror) DepotList() teamlist.Digest { return teamlist.Digest(m.last.List) }
 
+// Cursor returns the position after the packs that this computer has fetched.
+func (m *Mirror) Cursor() string { return m.readLedger().Cursor }
+
+// Envelope returns the envelope in the depot's last answer. Without an Invitation, that is the key backup.
+func (m *Mirror) Envelope() []byte { return m.last.Envelope }
+
 // MayStore reports whether the depot has said that it takes files from this computer's key.
 func (m *Mirror) MayStore() bool { return m.last.MayStore }
 
 func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
-	var invitation string
+	invitation := KeyBackupEnvelope()
 	if m.Invitation != nil {
 		invitation = depot.InvitationName(m.Invitation.Reader())
 	}

@@ -24,6 +24,7 @@ func errNoTeam(p *operator.Plane) error {
 	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
 		WithSteps(
 			remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
+			remedy.Fix("to get your own team back on a new computer", "team", "recover"),
 			remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
 		)
 }

@@ -1,0 +1,128 @@
+package team
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+type recoverOptions struct {
+	url, pin string
+	id       string
+	keyFile  string
+}
+
+func recoverCommand() *command.Command {
+	opts := new(recoverOptions)
+	return &command.Command{
+		Name:    "recover",
+		Args:    "[URL]",
+		Summary: "get your team back on a new computer, as its only administrator",
+		Help: `fleet gets the backup of fleet team backup from the depot at URL, and decrypts it with your private
+key file. It then fetches the team, logs you in, and adds this computer. Without URL, it uses the
+depot of fleet depot use. On the server, journalctl -u depotd shows the URL and the pin.
+
+Load a key with a passphrase into the ssh-agent first. fleet asks for the passphrase once more,
+because an ssh-agent cannot decrypt. After an interruption, run the same command again.
+
+If the team has another administrator, ask for an invitation instead.`,
+		Max:        1,
+		Positional: []*string{&opts.url},
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.pin, "pin", "", "the `PIN` of the depot"),
+			command.String(&opts.keyFile, "key", "", "your private key `FILE` (default: as for fleet login)"),
+			command.String(&opts.id, "id", "", "the team's `ID`, if the depot has several teams of yours"),
+		),
+		Standalone: true,
+		Run:        opts.run,
+	}
+}
+
+func (opts *recoverOptions) run(ctx context.Context, c *command.Call) error {
+	f := factory.Of(c)
+	recovery, v, err := opts.fetch(ctx, c)
+	if err != nil {
+		return err
+	}
+	use := useOptions{login: people.Login{KeyFile: opts.keyFile}}
+	p, err := use.openPlane(ctx, c, v)
+	if err != nil {
+		return err
+	}
+	err = f.ChooseTeam(p, v, func(choice *operator.TeamChoice) {
+		choice.Dir = v.Dir
+		if opts.keyFile != "" {
+			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.keyFile}}.Absolute().Args()
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if err := f.Dirs.SetDefaultPlane(p.URL()); err != nil {
+		return err
+	}
+	if err := recovery.Join(ctx, factory.TeamSession(c, p, "")); err != nil {
+		return err
+	}
+	return printTeam(c, p, "This computer has the team. If somebody else may have your earlier computer, replace your SSH key.")
+}
+
+// fetch gets the team's directory. It needs no login.
+func (opts *recoverOptions) fetch(ctx context.Context, c *command.Call) (*team.Recovery, *teamdir.View, error) {
+	f := factory.Of(c)
+	at, err := opts.depot(f)
+	if err != nil {
+		return nil, nil, err
+	}
+	known, _ := f.Dirs.OpenPlane("") // it only helps to choose among several keys
+	known = cmp.Or(known, new(operator.Plane))
+	signer, done, err := keyring.Login(c, "--key", opts.keyFile, known)
+	if err != nil {
+		return nil, nil, err
+	}
+	done()
+	session := factory.TeamSession(c, known, opts.keyFile)
+	session.Plane = nil
+	recovery, err := team.FindBackup(ctx, session, at, opts.id)
+	if err != nil {
+		return nil, nil, err
+	}
+	identity, err := keyring.Decrypter(c, signer.PublicKey(), opts.keyFile, known.Login().KeyFile())
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := recovery.Fetch(ctx, session, identity)
+	return recovery, v, err
+}
+
+func (opts *recoverOptions) depot(f *factory.Factory) (at depot.Location, err error) {
+	findPin := remedy.Look("on the server, journalctl -u depotd shows the depot's URL and pin")
+	if opts.url == "" {
+		chosen, err := f.DepotPlace()
+		if err != nil {
+			return at, err
+		}
+		if chosen == nil || chosen.Bucket != "" || opts.pin != "" {
+			return at, fault.Usagef("the URL of the built-in depot is missing").WithSteps(findPin)
+		}
+		return *chosen, nil
+	}
+	if at.URL, err = depot.ParseURL(opts.url); err != nil {
+		return at, fault.Usagef("%w", err)
+	}
+	if at.Pin, err = depot.ParsePin(opts.pin); err != nil {
+		return at, fault.Usagef("cannot use --pin: %w", err).WithSteps(findPin)
+	}
+	return at, nil
+}

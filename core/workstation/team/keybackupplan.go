@@ -1,0 +1,92 @@
+package team
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// backupFacts decide about the key backup of the person who is logged in.
+type backupFacts struct {
+	isEligible      bool // see CheckKeyBackup
+	declinedHere    bool // on this computer
+	declinedAtDepot bool // on any of her computers
+	exists          bool // the depot has a backup that she has signed
+	isCurrent       bool // that backup has the team's present key
+}
+
+type backupAction int
+
+const (
+	leaveBackup backupAction = iota
+	storeBackup
+	withdrawBackup
+	markDeclined
+)
+
+func (f backupFacts) action() backupAction {
+	switch {
+	case f.declinedAtDepot:
+		return leaveBackup
+	case f.declinedHere: // a restored depot may have lost the mark, and have the backup again
+		return markDeclined
+	case !f.isEligible && f.exists: // another administrator can now invite her new computer
+		return withdrawBackup
+	case f.isEligible && !f.isCurrent: // each removal gives the team a new key
+		return storeBackup
+	}
+	return leaveBackup
+}
+
+// IsSoleAdmin reports whether a key may sign lists, and no other person's key may.
+func IsSoleAdmin(v *teamdir.View, fingerprint string) bool {
+	keys := v.List.Keys()
+	own, _ := teamlist.FindKey(keys, fingerprint)
+	isOtherAdmin := func(key teamlist.Key) bool { return key.Admin && key.Comment != own.Comment }
+	return own.Admin && !slices.ContainsFunc(keys, isOtherAdmin)
+}
+
+// CodeNoKeyBackup means that the depot has no key backup for an SSH key, or cannot have one.
+const CodeNoKeyBackup = "no_key_backup"
+
+// CheckKeyBackup returns an error unless the depot can keep the team's key for an SSH key.
+func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
+	_, key := v.Holder(fingerprint)
+	var needs string
+	switch {
+	case !IsSoleAdmin(v, fingerprint):
+		return fault.New(fault.Refused, CodeNoKeyBackup, "only a team's sole administrator has a key backup").WithSteps(askForInvitation())
+	case !v.Mode().InDepot():
+		needs = "a team whose directory is in the built-in depot"
+	case !teamdir.CanSealFor(*key):
+		needs = "an Ed25519 or RSA key in a file"
+	default:
+		return nil
+	}
+	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup needs %s", needs).WithSteps(SecondAdmin())
+}
+
+// SecondAdmin returns the step that protects a team without a key backup.
+func SecondAdmin() remedy.Step {
+	return remedy.Fix("to keep the team if you lose this computer, add a second administrator",
+		"team", "add", "NAME", "--key", "FILE", "--admin", "--invite", "NAME.invite").WithPlaceholder()
+}
+
+func askForInvitation() remedy.Step {
+	return remedy.Fix("to invite a new computer", "team", "add", "NAME", "--invite", "FILE").By("another administrator").WithPlaceholder()
+}
+
+// SoleAdminAdvice recommends a second administrator to a sole administrator who cannot have a key backup. It returns ""
+// for everybody else.
+func SoleAdminAdvice(v *teamdir.View, fingerprint string) string {
+	if !IsSoleAdmin(v, fingerprint) {
+		return ""
+	}
+	if err := CheckKeyBackup(v, fingerprint); err != nil {
+		return fault.Of(err).Msg + "; " + SecondAdmin().Sentence()
+	}
+	return ""
+}

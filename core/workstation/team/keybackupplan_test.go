@@ -1,0 +1,37 @@
+package team
+
+import "testing"
+
+func TestKeyBackupFollowsTeam(t *testing.T) { // R46
+	for name, test := range map[string]struct {
+		facts backupFacts
+		want  backupAction
+	}{
+		"a new team":             {backupFacts{isEligible: true}, storeBackup},
+		"up to date":             {backupFacts{isEligible: true, exists: true, isCurrent: true}, leaveBackup},
+		"after a removal":        {backupFacts{isEligible: true, exists: true}, storeBackup},
+		"a second administrator": {backupFacts{exists: true, isCurrent: true}, withdrawBackup},
+		"a member":               {backupFacts{}, leaveBackup},
+		"declined here":          {backupFacts{isEligible: true, declinedHere: true}, markDeclined},
+		"declined elsewhere":     {backupFacts{isEligible: true, declinedAtDepot: true}, leaveBackup},
+	} {
+		if got := test.facts.action(); got != test.want {
+			t.Errorf("%s: got %d", name, got)
+		}
+	}
+}
+
+func TestSoleAdministrator(t *testing.T) {
+	v := office()
+	if !IsSoleAdmin(v, fp("dana")) || IsSoleAdmin(v, fp("tablet")) {
+		t.Error("want only dana's listed key")
+	}
+	v.List.Member("mo").Admin = true
+	if IsSoleAdmin(v, fp("mo")) {
+		t.Error("one of two administrators counts")
+	}
+	v.List.Member("dana").Admin = false
+	if IsSoleAdmin(v, fp("phone")) {
+		t.Error("a limited key counts")
+	}
+}

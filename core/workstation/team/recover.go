@@ -1,0 +1,156 @@
+package team
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// Recovery brings a team to a new computer from its key backup. Call FindBackup, Fetch and Join, each of which can be
+// repeated. Only Join needs a session with a plane.
+type Recovery struct {
+	at       depot.Location
+	backup   *teamdir.KeyBackup
+	teamKeys []*depot.Key
+}
+
+// FindBackup returns the recovery for the session's key. "id" chooses among several teams, and can be empty.
+func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*Recovery, error) {
+	public, err := s.Key.PublicKey()
+	if err != nil {
+		return nil, err
+	}
+	own := ssh.FingerprintSHA256(public)
+	client := depot.BuiltIn{Client: s.DepotClient(at)}
+	sign := s.signIn(wire.NamespacePass)
+	teams := []string{id}
+	if id == "" {
+		if teams, err = client.OwnTeams(ctx, sign); err != nil {
+			return nil, operator.DepotFault(fmt.Errorf("cannot find the team of the key %s: %w", own, err))
+		}
+	}
+	r := &Recovery{at: at}
+	var found []string
+	for _, team := range teams {
+		if !teamlist.IsTeamID(team) {
+			return nil, fault.Usagef("%q is not the ID of a team", team)
+		}
+		client.Pass = &depot.Pass{Team: team, Sign: sign, Keep: func(secret.Text) error { return nil }}
+		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelope())
+		if err != nil {
+			return nil, operator.DepotFault(err)
+		}
+		if backup := teamdir.VerifyKeyBackup(page.Envelope, team, own); backup != nil {
+			r.backup = backup
+			found = append(found, team)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return nil, errNoBackup("the depot has no key backup for the key " + own)
+	case 1:
+		return r, nil
+	}
+	return nil, fault.Usagef("the depot has key backups of several teams; choose one with --id: %s", strings.Join(found, ", "))
+}
+
+func errNoBackup(problem string) error {
+	return fault.New(fault.NotFound, CodeNoKeyBackup, "%s", problem).WithSteps(
+		remedy.Fix("if you have logged in with another key before, name its file with --key"),
+		askForInvitation(),
+		remedy.Fix("otherwise, restore the team's directory and ~/.local/state/fleet from a backup of your earlier computer"))
+}
+
+// Fetch decrypts the backup, gets the team's directory, and verifies it with the backup's pin.
+func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) (_ *teamdir.View, err error) {
+	if r.teamKeys, err = r.backup.Open(identity); err != nil {
+		return nil, fmt.Errorf("cannot decrypt the key backup: %w", err)
+	}
+	dir, err := s.Dirs.TeamCopy(r.backup.Team)
+	if err != nil {
+		return nil, err
+	}
+	m, err := openMirror(s, r.backup.Team, dir, r.at)
+	if err != nil {
+		return nil, err
+	}
+	defer m.Close()
+	m.Keys = func() ([]*depot.Key, error) { return r.teamKeys, nil }
+	switch err := m.Fetch(ctx); {
+	case errors.Is(err, teamdir.ErrNoDirectoryKey):
+		return nil, errNoBackup("the key backup is older than the team's last removal")
+	case err != nil:
+		return nil, exchangeFault(err)
+	}
+	accepted, err := Accept(ctx, s.Dirs, r.backup.Team, dir, string(r.backup.Pin))
+	if err != nil {
+		return nil, err
+	}
+	return &accepted.View, nil
+}
+
+// Join adds this computer to the directory, and seals the team's keys for it. The caller stores the directory.
+func (r *Recovery) Join(ctx context.Context, s Session) error {
+	s.BeforeEdit = nil // a list that was lost with the earlier computer must not keep her out
+	if err := AddComputer(ctx, s); err != nil {
+		return err
+	}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	return editor.shareKeys(ctx, r.teamKeys)
+}
+
+// MachinesHaveTeam reports whether one of the plane's first machines follows a team's list. It reads only a sample,
+// because a large fleet without a team would otherwise pay for it in each overview.
+func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
+	const sample = 100
+	enough := errors.New("the sample is complete")
+	var ids []string
+	_, _ = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error { // a shorter sample will do
+		if m.Presence != wire.Never {
+			ids = append(ids, strings.Clone(m.ID))
+		}
+		if len(ids) == sample {
+			return enough
+		}
+		return nil
+	})
+	reports, _ := client.Signers(ctx, ids) // an older plane has no reports
+	for _, report := range reports {
+		if report.Team != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// JoinSteps returns the ways in which a computer gets an existing team.
+func JoinSteps(hasDepot bool) []remedy.Step {
+	const ifAlone = "if you are the team's only administrator"
+	recovery := remedy.Fix(ifAlone, "team", "recover")
+	if !hasDepot {
+		recovery = remedy.Fix(ifAlone, "team", "recover", "URL", "--pin", "PIN").WithPlaceholder()
+	}
+	return []remedy.Step{
+		remedy.Fix("with an administrator's invitation", "login", "--invite-file", "FILE").WithPlaceholder(),
+		recovery,
+		remedy.Look("for a team with git", "help", "team", "use"),
+	}
+}

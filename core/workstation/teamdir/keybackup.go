@@ -1,0 +1,88 @@
+package teamdir
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+
+	"filippo.io/age"
+	"filippo.io/age/agessh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// KeyBackup has the team's private keys, sealed for the SSH key of its only administrator. Anybody can encrypt for a
+// public key, so the same SSH key signs the backup. A new computer can therefore trust its pin.
+type KeyBackup struct {
+	Kind   string          `json:"kind"`
+	Team   string          `json:"team"`
+	Pin    teamlist.Digest `json:"pin"`
+	Key    string          `json:"key"` // the team's public key at that pin
+	Sealed []byte          `json:"sealed"`
+}
+
+const kindKeyBackup = "key-backup"
+
+// KeyBackupEnvelope returns the name of the depot.Envelope that has a key backup.
+func KeyBackupEnvelope() string { return depot.InvitationName(kindKeyBackup) }
+
+// CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
+func CanSealFor(key Key) bool {
+	_, err := agessh.ParseRecipient(key.Line)
+	return err == nil
+}
+
+// SignKeyBackup returns the backup of a team's private keys for the signing key.
+func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (teamlist.File, error) {
+	public, err := key.PublicKey()
+	if err != nil {
+		return nil, err
+	}
+	recipient, err := agessh.ParseRecipient(signerfile.Of(public).Key)
+	if err != nil {
+		return nil, err
+	}
+	var sealed bytes.Buffer
+	w, err := age.Encrypt(&sealed, recipient)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := w.Write(formatKeys(teamKeys)); err != nil {
+		return nil, err
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	text, err := json.Marshal(KeyBackup{Kind: kindKeyBackup, Team: v.List.Team, Pin: v.Chain.Pin, Key: v.Chain.Key, Sealed: sealed.Bytes()})
+	if err != nil {
+		return nil, err
+	}
+	return teamlist.Sign(append(text, '\n'), key)
+}
+
+// VerifyKeyBackup returns nil unless a file is a backup of this team, signed by the key with this fingerprint.
+func VerifyKeyBackup(f teamlist.File, team, fingerprint string) *KeyBackup {
+	if len(f) > maxEnvelope {
+		return nil
+	}
+	if signer, err := f.Signer(); err != nil || signer != fingerprint {
+		return nil
+	}
+	var backup KeyBackup
+	if json.Unmarshal(f.Text(), &backup) != nil || backup.Kind != kindKeyBackup || backup.Team != team {
+		return nil
+	}
+	return &backup
+}
+
+// Open decrypts the team's private keys.
+func (b *KeyBackup) Open(identity age.Identity) ([]*depot.Key, error) {
+	r, err := age.Decrypt(bytes.NewReader(b.Sealed), identity)
+	if err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(r)
+	return parseKeys(text), err
+}
