@@ -78,7 +78,9 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 // Keep writes a list that leaves these keys where they are. That gives them no right.
 func Keep(ctx context.Context, s Session, fingerprints []string) error {
 	if err := s.Plane.Team().Mode().RequireChain("--keep"); err != nil {
-		return err
+		refusal := fault.Of(err)
+		refusal.Code = wire.CodeConflict // scripts know this flag by that code
+		return refusal
 	}
 	editor, err := Edit(ctx, s)
 	if err != nil {
