@@ -97,6 +97,11 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 				return err
 			}
 		}
+		if accepted.View.ListDigest == "" {
+			if err := writeState(state, joinedDepotFile, depotOf(&next.View)); err != nil {
+				return err
+			}
+		}
 		accepted = *next
 		return writeDerived(dirs, state, next)
 	}

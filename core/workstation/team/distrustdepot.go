@@ -3,12 +3,17 @@ package team
 import (
 	"cmp"
 	"path/filepath"
+	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
+
+// joinedDepotFile has the depot.Location that the team had when this computer first accepted it.
+const joinedDepotFile = "joined-depot.json"
 
 // depotFacts decide about a depot that a distrusted key has chosen. The zero Location means no depot.
 type depotFacts struct {
@@ -29,15 +34,29 @@ func (f depotFacts) trusted() depot.Location {
 }
 
 // depotChoice is the team's depot before and after a removal. The zero value changes and prints nothing.
-type depotChoice struct{ before, after depot.Location }
+type depotChoice struct {
+	before, after depot.Location
+	// knownSince is set if this computer only knows that the team had "after" at that time.
+	knownSince time.Time
+}
 
-func (t *Editor) reviewDepot() (depotChoice, error) {
-	own, err := t.session.Dirs.Depot()
-	facts := depotFacts{current: depotOf(&t.Accepted.View), joined: t.depotAtJoin()}
+func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
+	state, stateErr := t.session.Dirs.TeamState(t.Accepted.View.List.Team)
+	own, ownErr := t.session.Dirs.Depot()
+	if err := cmp.Or(stateErr, ownErr); err != nil {
+		return choice, err
+	}
+	facts := depotFacts{current: depotOf(&t.Accepted.View)}
+	joinedFile := filepath.Join(state, joinedDepotFile)
+	_ = durable.ReadJSON(joinedFile, &facts.joined) // a damaged file must not stop a removal
 	if own != nil {
 		facts.own = *own
+	} else if !operator.Exists(joinedFile) { // an older fleet has joined the team
+		facts.joined, choice.knownSince = t.earliestDepot(state)
 	}
-	return depotChoice{before: facts.current, after: facts.trusted()}, err
+	choice.before = facts.current
+	choice.after = facts.trusted()
+	return choice, nil
 }
 
 func depotOf(v *teamdir.View) depot.Location {
@@ -47,31 +66,29 @@ func depotOf(v *teamdir.View) depot.Location {
 	return v.Settings.Depot.Place()
 }
 
-// depotAtJoin returns the depot at the start of this computer's record of arrivals. It returns none if the record is
-// unusable, because that must not stop a removal.
-func (t *Editor) depotAtJoin() (none depot.Location) {
-	v := &t.Accepted.View
-	state, err := t.session.Dirs.TeamState(v.List.Team)
-	if err != nil {
-		return none
-	}
+// earliestDepot returns the depot at the start of this computer's record of arrivals, and that time. It returns no depot if
+// the record is unusable.
+func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Time) {
 	arrivals, err := readArrivals(state, t.Accepted)
 	if err != nil {
-		return none
+		return none, since
 	}
 	if operator.Exists(filepath.Join(state, arrivalsFile+damagedSuffix)) { // the record may have restarted after the theft
-		return none
+		return none, since
 	}
-	earliest, err := StateAt(t.session.Dirs, v, arrivals.Since)
+	earliest, err := StateAt(t.session.Dirs, &t.Accepted.View, arrivals.Since)
 	if err != nil {
-		return none
+		return none, since
 	}
-	return depotOf(&earliest.View)
+	return depotOf(&earliest.View), arrivals.Since
 }
 
 func (c depotChoice) explain(out Printer) {
 	switch {
 	case c == depotChoice{}:
+		return
+	case c.after == c.before && !c.knownSince.IsZero():
+		out.Notef("The team keeps its depot %s, which it already had at %s. If the key was stolen before that, choose another with fleet depot use.", c.after.URL, printable.Time(c.knownSince))
 		return
 	case c.after == c.before:
 		out.Notef("The team keeps its depot %s, which you have chosen or joined with.", c.after.URL)
