@@ -56,6 +56,7 @@ If the usage says MACHINE…|SELECTOR, you can name several machines. Quote rang
   -               the names on standard input, for example from fleet ls -o name
 
 Flags can select machines instead. -l k=v,k2!=v2 and -l 'k in (a,b)' select by labels;
+-l k selects the machines that have the label k, and -l '!k' the others.
 k!=v and 'k notin (a,b)' also select machines without the label. The flags at the end of this
 page select by other things. Nobody verifies the facts that machines report.
 A machine must match all given flags. --all selects every machine. The plane is asked once,

@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// LabelSet is a condition of the form "k in (a,b)" or "k notin (a,b)". The client applies it, so that it works with
-// every plane. Like k!=v, notin also selects machines without the label.
+// LabelSet is a condition of the form "k in (a,b)", "k notin (a,b)", "k" or "!k". The client applies it, so that it
+// works with every plane. Like k!=v, notin also selects machines without the label.
 type LabelSet struct {
 	Key    string
-	Values []string
+	Values []string // nil for any value
 	Not    bool
 }
 
 // Match reports whether labels meet the condition.
 func (s LabelSet) Match(labels map[string]string) bool {
 	value, has := labels[s.Key]
-	return (has && slices.Contains(s.Values, value)) != s.Not
+	return (has && (s.Values == nil || slices.Contains(s.Values, value))) != s.Not
 }
 
 // SplitSelector separates the LabelSet conditions of a selector from those that ParseSelector reads.
@@ -31,7 +31,12 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 		if comma := strings.IndexByte(rest, ','); open < 0 || comma >= 0 && comma < open {
 			var term string
 			term, rest, more = strings.Cut(rest, ",")
-			terms = append(terms, strings.TrimSpace(term))
+			term = strings.TrimSpace(term)
+			if key, not := strings.CutPrefix(term, "!"); CheckName(key) == nil {
+				sets = append(sets, LabelSet{Key: key, Not: not})
+			} else {
+				terms = append(terms, term)
+			}
 			continue
 		}
 		values, after, closed := strings.Cut(rest[open+1:], ")")
