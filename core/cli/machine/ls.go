@@ -46,12 +46,13 @@ one that has been silent for the longest time.
 -o also takes columns, such as name,label.env,fact.kernel,release.till, and --count-by counts the
 machines that have the same values in them. A fact is what a machine said about itself in its last
 check; fleet show lists them. -o ansible prints an inventory with a group for each label.
+-o csv prints a file for a spreadsheet, and -o csv=name,fact.kernel chooses its columns.
 
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
 		Flags: command.ListFlags().With(fanout.SelectFlags()...).With(
 			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
-			command.String(&opts.output, "output", "", "`FORMAT`: wide, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
+			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
@@ -59,7 +60,9 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 		Max: -1,
 		Mux: command.Mux{
 			Begins: command.BeginsWithOutput,
-			Only:   func(c *command.Call) bool { return !opts.watch && !opts.ansible() && !slices.Contains(c.Args, "-") },
+			Only: func(c *command.Call) bool {
+				return !opts.watch && !opts.ansible() && !opts.csv() && !slices.Contains(c.Args, "-")
+			},
 		},
 		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, opts) },
 	}
@@ -68,6 +71,8 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 func (o lsOptions) wide() bool    { return o.output == "wide" }
 func (o lsOptions) ansible() bool { return o.output == "ansible" }
 
+func (o lsOptions) csv() bool { return o.output == "csv" || strings.HasPrefix(o.output, "csv=") }
+
 // columns returns the columns of -o or --count-by, or nil if the command line chooses none.
 func (o lsOptions) columns() ([]column, error) {
 	switch {
@@ -75,6 +80,10 @@ func (o lsOptions) columns() ([]column, error) {
 		return parseColumns("--count-by", o.countBy)
 	case !o.outputSet || o.wide() || o.ansible():
 		return nil, nil
+	case o.output == "csv":
+		return parseColumns("-o", "name,id,presence,lifecycle,readiness,owner,version,labels,releases")
+	case o.csv():
+		return parseColumns("-o", strings.TrimPrefix(o.output, "csv="))
 	case o.output == "json" || o.output == "yaml" || o.output == "":
 		return nil, fault.Usagef("-o must be wide, ansible or a list of columns, not %q", o.output).WithHint("--json and --jsonl print JSON")
 	}
@@ -92,6 +101,8 @@ func (o lsOptions) check(c *command.Call) error {
 		return fault.Usagef("-o prints text, so it does not work with --json or --jsonl")
 	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
 		return fault.Usagef("--count-by does not work with -o, --sort or --watch")
+	case o.csv() && o.watch:
+		return fault.Usagef("-o csv does not work with --watch")
 	case o.ansible() && (o.watch || o.sortBy != "name"):
 		return fault.Usagef("-o ansible does not work with --sort or --watch")
 	}
@@ -129,6 +140,8 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 		return printCounts(ctx, c, layout.columns, source)
 	case opts.ansible():
 		return printInventory(ctx, c, plane, source)
+	case opts.csv():
+		return printCSV(ctx, c, layout, source)
 	case opts.watch:
 		return watchMachines(ctx, c, layout, source.all)
 	}

@@ -2,10 +2,12 @@ package machine
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/screen"
@@ -97,4 +99,20 @@ func columnGrid(columns []column, machines []wire.Machine) *screen.Grid {
 		g.Add(screen.Words(columnTexts(columns, &machines[i])...)...)
 	}
 	return g
+}
+
+func printCSV(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
+	list, err := source.all(ctx)
+	if err != nil {
+		return err
+	}
+	layout.sort(list.Machines)
+	rows := make([][]string, 1+len(list.Machines))
+	for _, column := range layout.columns {
+		rows[0] = append(rows[0], column.name)
+		for i := range list.Machines {
+			rows[1+i] = append(rows[1+i], column.value(&list.Machines[i]))
+		}
+	}
+	return screen.WriteCSV(c.Stdout.Lines(), rows)
 }
