@@ -9,44 +9,69 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
+var checksSpec = fanout.Spec{Does: "show its health checks", ReadsOnly: true, Linked: true}
+
 func checksCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "checks",
-		Args:    "MACHINE",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "print the last result and output of a machine's health checks",
 		Help: `The output never reaches the plane, so fleet asks the machine: over SSH, or else through the
 depot. The exit code is 0 even if a check fails. fleet probe runs the checks now.`,
 		Replaceable: true,
-		Min:         1,
-		Max:         1,
-		Flags:       command.JSONFlags(false),
+		Max:         -1,
+		Flags:       command.JSONFlags(true).With(checksSpec.Flags()...),
 		Run:         func(ctx context.Context, c *command.Call) error { return runChecks(ctx, c, via) },
 	}
 }
 
 func runChecks(ctx context.Context, c *command.Call, via reach.Reach) error {
-	agent, err := via.Agent(ctx, c, c.Arg(0))
+	selection, err := checksSpec.Parse(c)
 	if err != nil {
-		return orByOrder(err, c.Arg(0))
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	read := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		doc, err := readChecks(ctx, via, one)
+		if err != nil {
+			return fanout.Outcome{}, orByOrder(err, one.Label())
+		}
+		if !c.WantsJSON() {
+			printChecks(one, doc)
+		}
+		return fanout.Outcome{Document: doc}, nil
+	}
+	return selection.Each(ctx, c, machines, read, nil)
+}
+
+func readChecks(ctx context.Context, via reach.Reach, one *fanout.One) (wire.HealthChecks, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return wire.HealthChecks{}, err
 	}
 	defer agent.Close()
 	doc, err := agent.HealthChecks(ctx)
 	if fault.CodeOf(err) == wire.CodeNotFound {
-		err = tooold.Agent(agent.One.Label(), "for fleet checks")
+		err = tooold.Agent(one.Label(), "for fleet checks")
 	}
-	return c.Show(doc, orByOrder(err, c.Arg(0)), func() error {
-		if len(doc.Checks) == 0 {
-			c.Notef("%s has no health checks", agent.One.Label())
-		}
-		for _, line := range doc.Lines(time.Now()) {
-			c.Stdout.Printf("%s\n", line)
-		}
-		return nil
-	})
+	return doc, err
+}
+
+func printChecks(one *fanout.One, doc wire.HealthChecks) {
+	if len(doc.Checks) == 0 {
+		one.Notef("%s has no health checks", one.Label())
+	}
+	for _, line := range doc.Lines(time.Now()) {
+		one.Stdout.Printf("%s\n", line)
+	}
 }
 
 // orByOrder adds to an error the way that needs no connection to the machine.

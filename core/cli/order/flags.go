@@ -1,8 +1,6 @@
 package order
 
 import (
-	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
 // orderOptions holds the flags that fleet run and fleet order submit share.
@@ -120,10 +119,10 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 		return job, err
 	}
 	if o.scriptSet {
-		if job.Work.Script, err = readScript(c, o.script); err != nil {
+		if job.Work.Script, err = scriptfile.Read(c, o.script); err != nil {
 			return job, err
 		}
-		job.Work.Argv = []wire.Exact{scriptName(o.script)}
+		job.Work.Argv = []wire.Exact{scriptfile.Name(o.script)}
 	}
 	for _, word := range c.Rest {
 		job.Work.Argv = append(job.Work.Argv, wire.Exact(word))
@@ -201,19 +200,7 @@ func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
 		}
 	}
 	if o.input {
-		values.Input, err = readOrderPart(c.Input(), "standard input")
+		values.Input, err = scriptfile.ReadPart(c.Input(), "standard input")
 	}
 	return values, err
-}
-
-// readOrderPart reads a script or standard input. "what" names it in errors.
-func readOrderPart(r io.Reader, what string) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(r, wire.MaxOrderInput+1))
-	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", what, err)
-	}
-	if len(data) > wire.MaxOrderInput {
-		return nil, fault.Usagef("%s is longer than %d KiB, the limit for an order", what, wire.MaxOrderInput>>10)
-	}
-	return data, nil
 }

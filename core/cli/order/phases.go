@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
 // phasesHelp explains the flags of phaseOptions in RolloutsTopic.
@@ -90,11 +91,11 @@ func readPhaseScript(c *command.Call, flag, file string) (*wire.OrderScript, err
 	if file == "" {
 		return nil, nil
 	}
-	content, err := readScript(c, file)
+	content, err := scriptfile.Read(c, file)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
-	return &wire.OrderScript{Name: scriptName(file), Content: content}, nil
+	return &wire.OrderScript{Name: scriptfile.Name(file), Content: content}, nil
 }
 
 // wholeSeconds rounds up.

@@ -15,7 +15,7 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 			return false
 		}
 	}
-	return fanout.NamesOne(c) && !opts.terminal && !c.JSONLines && opts.timeout == 0
+	return fanout.NamesOne(c) && !opts.terminal && !opts.scriptSet && !c.JSONLines && opts.timeout == 0
 }
 
 // reportToClient lets the client of the mux count every byte of the session's output, including the missing ones. The

@@ -25,12 +25,15 @@ type execOptions struct {
 	group     bool
 	timeout   time.Duration
 	rejoin    string
+	script    string
+	scriptSet bool
 }
 
 var execSpec = fanout.Spec{Does: "run the command", Linked: true, Ends: true, FailureExit: fault.ExecFailure}
 
 func execCommand(via reach.Reach) *command.Command {
 	var opts execOptions
+	script := command.String(&opts.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").SetOnCommandLine(&opts.scriptSet)
 	return &command.Command{
 		Name:    "exec",
 		Args:    "MACHINE…|SELECTOR -- CMD…",
@@ -56,16 +59,19 @@ seconds later. The time counts for each machine, from when fleet starts to conne
 enforces it: for a limit that holds without a connection, use fleet run.
 
 With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if
-it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
+it is not UTF-8. The result of a machine, with the exit code, follows its output. With --json and
+several machines, one document has the result and the output of each, as for fleet run.`,
 		Max:         -1,
 		Rest:        command.RestRequired,
 		ArgFlags:    fanout.Selectors(),
+		Program:     command.Flags{script},
 		FailureExit: fault.ExecFailure,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			command.Flags{
 				command.Bool(&opts.terminal, "t", "run the command in a terminal; implies -i"),
 				command.Bool(&opts.input, "i", "pass standard input to the command"),
+				script,
 				opts.sshAgent.flag(),
 			},
 			opts.place.Flags(),
@@ -102,8 +108,8 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 		return fault.Usagef("-t works with a single machine only")
 	case opts.terminal && c.JSONLines:
 		return fault.Usagef("-t and --jsonl exclude each other")
-	case many && c.JSON && !opts.detach:
-		return fault.Usagef("--json cannot show the output of several machines").WithHint("use --jsonl to print the output while the commands run")
+	case opts.scriptSet && (opts.terminal || opts.input || opts.detach):
+		return fault.Usagef("--script cannot be used with -t, -i or --detach").WithHint("fleet run --script takes -i and --detach")
 	}
 	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check())
 }
@@ -129,7 +135,15 @@ func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOpt
 	}
 
 	run := &execRun{call: c, via: via, opts: opts, request: request, many: selection.Many()}
-	if run.many && !request.Stdin && !c.WantsJSON() && !selection.ReadsInput() && hasUnreadFile(c) {
+	if opts.scriptSet {
+		if opts.script == "-" && selection.ReadsInput() {
+			return fault.Usagef("standard input cannot have both the script and the machines")
+		}
+		if err := run.useScript(); err != nil {
+			return err
+		}
+	}
+	if run.many && !run.request.Stdin && !c.WantsJSON() && !selection.ReadsInput() && hasUnreadFile(c) {
 		c.Notef("fleet: the machines do not get your standard input; add -i to send it")
 	}
 	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
@@ -152,7 +166,7 @@ func execRequest(c *command.Call, opts execOptions) (wire.SessionRequest, error)
 		request.PTY = &wire.PTY{Term: c.Getenv("TERM")}
 	}
 	var err error
-	request.Env, err = opts.variables.Read(c, request.Stdin)
+	request.Env, err = opts.variables.Read(c, request.Stdin || opts.script == "-")
 	return request, err
 }
 
@@ -163,7 +177,7 @@ type execRun struct {
 	opts    execOptions
 	request wire.SessionRequest
 	many    bool
-	input   []byte // the standard input for each machine, if many is true
+	input   []byte // the standard input for each machine, if many is true or if it is the script
 }
 
 // onMachine runs the command on one machine.
@@ -173,7 +187,7 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
-	if r.many {
+	if r.many || r.opts.scriptSet {
 		one.Stdin = bytes.NewReader(r.input)
 	}
 	resume, err := parseRejoin(r.opts.rejoin)

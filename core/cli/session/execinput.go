@@ -7,7 +7,10 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
 // maxSharedInput is the size limit, in bytes, for standard input when fleet exec runs on several machines. The
@@ -44,4 +47,18 @@ func hasUnreadFile(c *command.Call) bool {
 	}
 	at, err := f.Seek(0, io.SeekCurrent)
 	return err == nil && at == 0
+}
+
+// useScript makes the session read the script of --script from its standard input, so that it is in no list of processes.
+func (r *execRun) useScript() (err error) {
+	if r.input, err = scriptfile.Read(r.call, r.opts.script); err != nil {
+		return err
+	}
+	var wrapper []string
+	for _, word := range batch.WrappedScript(r.input, []wire.Exact{scriptfile.Name(r.opts.script)}) {
+		wrapper = append(wrapper, string(word))
+	}
+	r.request.Argv = append(wrapper, r.request.Argv...)
+	r.request.Stdin = true
+	return nil
 }

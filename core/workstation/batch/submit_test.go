@@ -210,7 +210,7 @@ func TestWrappedScriptRunsWholeAndIsRemoved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var argv []string
-			for _, word := range wrappedScript([]byte(x.script), []wire.Exact{"up.sh", "it's"}) {
+			for _, word := range WrappedScript([]byte(x.script), []wire.Exact{"up.sh", "it's"}) {
 				argv = append(argv, string(word))
 			}
 			temp := t.TempDir()

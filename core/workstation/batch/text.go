@@ -69,7 +69,7 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 		o.ExpiresAt.Time = work.Until.UTC().Truncate(time.Millisecond)
 	}
 	if a.older && len(o.Script) > 0 {
-		o.Argv = wrappedScript(work.Script, work.Argv)
+		o.Argv = WrappedScript(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil
 	}
@@ -101,10 +101,10 @@ func IsScriptWrapper(script string) bool {
 	return strings.HasPrefix(script, start) && strings.HasSuffix(script, end)
 }
 
-// wrappedScript returns the command with which an agent that does not know wire.Order.Script runs a script from its
-// standard input. argv has the script's name and arguments. The command names the interpreter itself, because the
+// WrappedScript returns the command that runs a script from its standard input, for fleet exec and for an agent that does not
+// know wire.Order.Script. argv has the script's name and arguments. The command names the interpreter itself, because the
 // temporary directory may not allow programs.
-func wrappedScript(script []byte, argv []wire.Exact) []wire.Exact {
+func WrappedScript(script []byte, argv []wire.Exact) []wire.Exact {
 	var quoted []string
 	for _, word := range interpreter(script) {
 		quoted = append(quoted, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")

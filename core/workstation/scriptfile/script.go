@@ -1,0 +1,67 @@
+// Package scriptfile reads the script that a person gives to fleet run or fleet exec, however an editor has saved it.
+package scriptfile
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Read returns the script in a file, or in standard input for "-".
+func Read(c *command.Call, name string) ([]byte, error) {
+	source := c.Input()
+	if name != "-" {
+		f, err := textfile.Open(c.File(name))
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the script: %w", err)
+		}
+		defer f.Close()
+		source = f
+	}
+	saved, err := ReadPart(source, "the script")
+	if err != nil {
+		return nil, err
+	}
+	return decodeScript(name, saved)
+}
+
+// decodeScript returns a script in the form that an interpreter reads, or an error if an order cannot carry it.
+func decodeScript(name string, saved []byte) ([]byte, error) {
+	script := textfile.DecodeScript(saved)
+	switch {
+	case len(bytes.TrimSpace(script)) == 0:
+		return nil, fault.Usagef("the script %s is empty", name)
+	case bytes.Contains(textfile.FirstLine(script), []byte{0}):
+		return nil, fault.Usagef("the script %s is not text", name).WithSteps(remedy.Fix("to run a program, copy it with fleet cp, and name it after --"))
+	case len(script) > wire.MaxOrderInput:
+		return nil, fault.Usagef("in UTF-8, the script is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
+	}
+	return script, nil
+}
+
+// Name returns the name under which lists show a script.
+func Name(file string) wire.Exact {
+	if file == "-" {
+		return "script"
+	}
+	return wire.Exact(filepath.Base(file))
+}
+
+// ReadPart reads a script or standard input. "what" names it in errors.
+func ReadPart(r io.Reader, what string) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, wire.MaxOrderInput+1))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", what, err)
+	}
+	if len(data) > wire.MaxOrderInput {
+		return nil, fault.Usagef("%s is longer than %d KiB, the limit for an order", what, wire.MaxOrderInput>>10)
+	}
+	return data, nil
+}
