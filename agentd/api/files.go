@@ -179,7 +179,8 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 func (s *Server) writeFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.Files, p string, q url.Values) error {
 	i, err := f.Write(files.Content{
 		Path: p, Mode: q.Get("mode"), OnConflict: q.Get("on_conflict"), Match: unquote(r.Header.Get("If-Match")),
-		Body: pacedReader{r.Body, c}, Sum: func() string { return r.Trailer.Get(wire.HeaderSHA256) },
+		Parents: q.Get("parents") == "true",
+		Body:    pacedReader{r.Body, c}, Sum: func() string { return r.Trailer.Get(wire.HeaderSHA256) },
 	})
 	if err != nil {
 		return err

@@ -148,3 +148,7 @@ func (c *Confined) both(op, from, to string, do func(r *os.Root, from, to string
 func (f *Files) Within(tree Tree, home string) *Files {
 	return &Files{Tree: tree, Home: home, Umask: f.Umask, parent: f}
 }
+
+func (c *Confined) Mkdir(name string, perm fs.FileMode) error {
+	return c.both("mkdir", name, name, func(root *os.Root, name, _ string) error { return root.Mkdir(name, perm) })
+}

@@ -50,6 +50,7 @@ type Tree interface {
 	Link(from, to string) error
 	Rename(from, to string) error
 	Remove(name string) error
+	Mkdir(name string, perm fs.FileMode) error
 }
 
 // Everything is a Tree of all files that the account can access.
@@ -60,10 +61,11 @@ func (Everything) Stat(name string) (fs.FileInfo, error)  { return os.Stat(name)
 func (Everything) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.OpenFile(name, flag, perm)
 }
-func (Everything) Readlink(name string) (string, error) { return os.Readlink(name) }
-func (Everything) Link(from, to string) error           { return os.Link(from, to) }
-func (Everything) Rename(from, to string) error         { return os.Rename(from, to) }
-func (Everything) Remove(name string) error             { return os.Remove(name) }
+func (Everything) Mkdir(name string, perm fs.FileMode) error { return os.Mkdir(name, perm) }
+func (Everything) Readlink(name string) (string, error)      { return os.Readlink(name) }
+func (Everything) Link(from, to string) error                { return os.Link(from, to) }
+func (Everything) Rename(from, to string) error              { return os.Rename(from, to) }
+func (Everything) Remove(name string) error                  { return os.Remove(name) }
 
 // Files gives access to the files in one Tree. It is safe for concurrent use.
 type Files struct {

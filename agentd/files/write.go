@@ -24,13 +24,16 @@ import (
 type Content struct {
 	Path string
 	// Mode is the file mode in octal, such as "0644". If it is empty, an existing file keeps its mode, and a
-	// new file gets the mode that the account's umask allows.
+	// new file gets the mode that the account's umask allows. A new file of wire.ConflictMergeJSON is private, because such
+	// files usually have credentials.
 	Mode       string
 	OnConflict string // one of the wire.Conflict constants; "" means replace
 	// Match is the ETag that the existing file must have. "*" matches any existing file. If Match is empty, the
 	// ETag is not checked.
 	Match string
-	Body  io.Reader
+	// Parents creates the missing directories of the path. They are private if the file is.
+	Parents bool
+	Body    io.Reader
 	// Sum is called once Body has been read to the end. It returns the sender's SHA-256 in hexadecimal, or "" if
 	// there is none.
 	Sum func() string
@@ -155,6 +158,12 @@ type writeOp struct {
 // existing file.
 func (w *writeOp) replace(st fs.FileInfo, body io.Reader) (err error) {
 	tmp, file, err := w.temporary()
+	if errors.Is(err, fs.ErrNotExist) && w.content.Parents {
+		if err := w.makeDirs(parentDir(w.at)); err != nil {
+			return err
+		}
+		tmp, file, err = w.temporary()
+	}
 	if err != nil {
 		return err
 	}
@@ -174,6 +183,45 @@ func (w *writeOp) replace(st fs.FileInfo, body io.Reader) (err error) {
 		return err
 	}
 	return w.commit(tmp, st)
+}
+
+func (w *writeOp) newFileMode() fs.FileMode {
+	switch {
+	case w.perm != nil:
+		return *w.perm
+	case w.content.OnConflict == wire.ConflictMergeJSON:
+		return 0o600
+	}
+	return 0o666 &^ w.files.Umask
+}
+
+// makeDirs creates a directory and its missing parents.
+func (w *writeOp) makeDirs(dir string) error {
+	tree := w.files.Tree
+	if _, err := tree.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == parentDir(dir) {
+		return err
+	}
+	if err := w.makeDirs(parentDir(dir)); err != nil {
+		return err
+	}
+	err := tree.Mkdir(dir, 0o700)
+	if errors.Is(err, fs.ErrExist) { // another writer has created it
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if isPrivate := w.newFileMode()&0o077 == 0; !isPrivate {
+		created, err := tree.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+		if err != nil {
+			return err
+		}
+		// The umask of agentd is stricter than that of the account.
+		if err := errors.Join(created.Chmod(0o777&^w.files.Umask), created.Close()); err != nil {
+			return err
+		}
+	}
+	return w.syncParent(dir)
 }
 
 // temporary creates a temporary file with mode 0600 next to the destination.
@@ -205,7 +253,7 @@ func (w *writeOp) verifySum() error {
 
 // copyMetadata gives the new file the owner, mode and attributes of the existing file.
 func (w *writeOp) copyMetadata(file *os.File, st fs.FileInfo) error {
-	perm := 0o666 &^ w.files.Umask
+	perm := w.newFileMode()
 	if st != nil {
 		perm = durable.Mode(durable.Permissions(st.Mode()))
 		if err := w.copyOwner(file, st); err != nil {
@@ -278,7 +326,12 @@ func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	dir, err := tree.OpenFile(parentDir(w.at), os.O_RDONLY|unix.O_DIRECTORY, 0)
+	return w.syncParent(w.at)
+}
+
+// syncParent makes a new name durable.
+func (w *writeOp) syncParent(at string) error {
+	dir, err := w.files.Tree.OpenFile(parentDir(at), os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil // the directory is writable but not readable, so it cannot be synced
 	}
@@ -288,7 +341,7 @@ func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 		return nil // this file system does not support syncing directories
 	}
 	if err != nil {
-		return fmt.Errorf("%s was written, but a power failure may undo the write: %w", w.at, err)
+		return fmt.Errorf("%s was written, but a power failure may undo the write: %w", at, err)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -29,7 +30,7 @@ func writeCommand(via reach.Reach) *command.Command {
 		Summary: "write standard input to a file",
 		Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, its target is written. " +
 			"With --on-conflict merge-json, the input's top-level JSON keys are added to the file; a key that already exists gets the new value. If the input or the file " +
-			"is not a JSON object, nothing changes.",
+			"is not a JSON object, nothing changes. A new file of merge-json is private. Missing directories are created, and are private if the file is.",
 		Min: 1, Max: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.JSONFlags(false).With(
@@ -74,10 +75,13 @@ func runWrite(ctx context.Context, c *command.Call, via reach.Reach, opts writeO
 		return err
 	}
 	defer agent.Close()
-	put := agentclient.Put{Mode: opts.mode, OnConflict: opts.onConflict, Match: opts.match.etag}
+	put := agentclient.Put{Mode: opts.mode, OnConflict: opts.onConflict, Match: opts.match.etag, Parents: true}
 	if opts.inPlace {
 		put.OnConflict = wire.ConflictInPlace
 	}
 	info, err := agent.Write(ctx, path, put, c.Input())
+	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
+		err = f.WithSteps(remedy.Fix("an older agent creates no directories; to update it", "update", agent.One.Label()))
+	}
 	return c.Show(agent.One.About(info), err, nil)
 }

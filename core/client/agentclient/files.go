@@ -205,6 +205,7 @@ type Put struct {
 	Mode       string // octal; if empty, an existing file keeps its mode and a new one gets the default
 	OnConflict string // one of the wire.Conflict constants, or ""
 	Match      string // if set, the ETag that the existing file must have; "*" matches any file
+	Parents    bool   // create missing directories; an older agent ignores it
 }
 
 // Write atomically replaces a file with the data from r. It cannot be repeated after a lost connection,
@@ -213,6 +214,9 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	query := url.Values{}
 	if how.Mode != "" {
 		query.Set("mode", how.Mode)
+	}
+	if how.Parents {
+		query.Set("parents", "true")
 	}
 	if how.OnConflict != "" {
 		query.Set("on_conflict", how.OnConflict)
