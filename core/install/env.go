@@ -77,6 +77,8 @@ type Options struct {
 	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
 	// admitted.
 	CallerRenames bool
+	// FromInventory means that Labels has all the groups of the host.
+	FromInventory bool
 	// StatementSigners lists the public keys that the machine should trust as signers. The list replaces the
 	// machine's current signers. If it is empty, newSigners chooses the default.
 	StatementSigners []wire.Signer

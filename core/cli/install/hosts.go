@@ -39,25 +39,26 @@ const (
 type hostList struct {
 	base           install.Options
 	hosts          []install.Options
+	source         string // where the hosts come from, for errors
 	mistakes       []string
 	hostAt, nameAt map[string]string // where each host and each name was seen
 }
 
 func newHostList(base install.Options) *hostList {
-	return &hostList{base: base, hostAt: map[string]string{}, nameAt: map[string]string{}}
+	return &hostList{base: base, source: "the hosts file", hostAt: map[string]string{}, nameAt: map[string]string{}}
 }
 
 // refuse records a mistake. "where" is a place such as "line 3".
 func (l *hostList) refuse(where string, err error) {
-	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of the hosts file: %s", where, err))
+	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of %s: %s", where, l.source, err))
 }
 
 // full reports whether reading on is useless.
 func (l *hostList) full() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
 
 // add adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
-// name can have a range of the same length. "identity" is a key file for these hosts, or "".
-func (l *hostList) add(where string, words []string, identity string) {
+// name can have a range of the same length. "own" can have a key file and a jump host for these hosts.
+func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 	hosts, err := expandHost(words[0])
 	if err != nil {
 		l.refuse(where, err)
@@ -77,7 +78,7 @@ func (l *hostList) add(where string, words []string, identity string) {
 		if at >= 0 {
 			options[at] = names[i]
 		}
-		l.addOne(where, hosts[i], options, identity)
+		l.addOne(where, hosts[i], options, own)
 	}
 }
 
@@ -97,12 +98,13 @@ func expandHost(word string) ([]string, error) {
 	return hosts, nil
 }
 
-func (l *hostList) addOne(where, host string, options []string, identity string) {
+func (l *hostList) addOne(where, host string, options []string, own sshconfig.Flags) {
 	o := l.base
 	o.Host = host
 	o.Labels = maps.Clone(l.base.Labels)
-	if identity != "" {
-		o.SSH.Identities = []string{identity}
+	o.SSH.Jump = cmp.Or(o.SSH.Jump, own.Jump)
+	if own.Identities != nil {
+		o.SSH.Identities = own.Identities
 		o.SSH = o.SSH.Absolute()
 	}
 	if err := checkHost(host); err != nil {
@@ -158,7 +160,7 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 			list.refuse(where, err)
 		}
 		if len(words) > 0 {
-			list.add(where, words, "")
+			list.add(where, words, sshconfig.Flags{})
 		}
 	}
 	switch err := s.Err(); {
@@ -262,8 +264,16 @@ func setHostOption(o *install.Options, word string) error {
 // maxHostsFile limits a hosts file, and the output of ansible-inventory, in bytes.
 const maxHostsFile = 64 << 20
 
-// readHosts parses the --hosts file, in the format that its content shows.
+// readHosts parses the --hosts file, in the format that its content shows. Without a file, the arguments are the hosts.
 func readHosts(ctx context.Context, c *command.Call, o install.Options, file string) ([]install.Options, error) {
+	if file == "" {
+		list := newHostList(o)
+		list.source = "the command line"
+		for i, host := range c.Args {
+			list.add(fmt.Sprintf("host %d", i+1), []string{host}, sshconfig.Flags{})
+		}
+		return list.result()
+	}
 	if info, err := os.Stat(file); err == nil && info.IsDir() {
 		return readInventory(ctx, c, o, file)
 	}

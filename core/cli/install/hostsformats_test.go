@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -147,5 +148,28 @@ func TestInventoryGivesTheAccountThatAnsibleUses(t *testing.T) {
 	got := hostsIn(t, "hosts", []byte("[web]\na\nb ansible_user=bob\n"))
 	if !strings.Contains(got, "deploy@a:2222 a") || !strings.Contains(got, "bob@b:2222 b") {
 		t.Errorf("with ansible.cfg: got\n%s", got)
+	}
+}
+
+func TestInventoryFollowsJumpHost(t *testing.T) {
+	for args, want := range map[string]string{
+		"-J ops@gate:22":                             "ops@gate:22 false",
+		"-o ProxyJump=a,b -C":                        "a,b true",
+		`-C -o "proxyjump gate"`:                     "gate true",
+		`-o ProxyCommand="ssh -W %h:%p -q ops@gate"`: "ops@gate false",
+		`-o ProxyCommand="ssh -J a b nc %h %p"`:      " true",
+		"-J {{ gate }}":                              " true",
+	} {
+		jump, hasOthers := inventoryVariables{"ansible_ssh_common_args": []byte(strconv.Quote(args))}.jumpHost()
+		if got := fmt.Sprint(jump, " ", hasOthers); got != want {
+			t.Errorf("%s: got %q", args, got)
+		}
+	}
+}
+
+func TestTableOfHostsCanHaveTitleAndWarnsOfCapitals(t *testing.T) {
+	got := hostsIn(t, "hosts.csv", []byte("Our servers;;\n\nas of May\nHOST;NAME;LABEL.ROLE\na.lan;a;web\n"))
+	if !strings.HasPrefix(got, "a.lan a ROLE=web\n") || !strings.Contains(got, "label.role") {
+		t.Error(got)
 	}
 }

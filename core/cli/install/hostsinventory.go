@@ -14,12 +14,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 )
@@ -124,6 +126,30 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 	return "", nil
 }
 
+// usedVariables are the variables that fleet reads. It names the others, without their values.
+var usedVariables = []string{"ansible_connection", "ansible_host", "ansible_ssh_host", "ansible_user", "ansible_ssh_user", "ansible_port", "ansible_ssh_port",
+	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_common_args", "ansible_ssh_extra_args"}
+
+// jumpArgument matches the ways to name a jump host in ssh's arguments. The ProxyCommand is the one in Ansible's manual.
+var jumpArgument = sync.OnceValue(func() *regexp.Regexp {
+	const host = `([\w\[][\w.@:,\[\]-]*)`
+	const jump = `(?:-J\s*|-o\s*["']?(?i:ProxyJump)[ =]+)["']?` + host + `["']?`
+	const command = `-o\s*["']?(?i:ProxyCommand)[ =]+["']?ssh (?:-q )?-W %h:%p (?:-q )?` + host + `["']`
+	return regexp.MustCompile(`^(?:[^"']|"[^"]*"|'[^']*')*?(` + jump + `|` + command + `)(?:\s|$)`)
+})
+
+// jumpHost returns the jump host in a host's ssh arguments or "", and whether there are other arguments.
+func (v inventoryVariables) jumpHost() (jump string, hasOthers bool) {
+	common, commonErr := v.text("ansible_ssh_common_args")
+	extra, extraErr := v.text("ansible_ssh_extra_args")
+	args := common + " " + extra
+	if found := jumpArgument().FindStringSubmatch(args); found != nil {
+		jump = cmp.Or(found[2], found[3])
+		args = strings.Replace(args, found[1], "", 1)
+	}
+	return jump, strings.TrimSpace(args) != "" || commonErr != nil || extraErr != nil
+}
+
 // parseInventory reads the output of ansible-inventory --list. Each group of a host becomes the label group.NAME=yes.
 func parseInventory(c *command.Call, base install.Options, text []byte, defaults ansibleDefaults) ([]install.Options, error) {
 	var groups map[string]inventoryGroup
@@ -131,8 +157,10 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 		return nil, fault.Usagef("the hosts file is not the output of ansible-inventory --list: %s", err)
 	}
 	memberships := groupsOfHosts(groups)
+	base.FromInventory = true
 	list := newHostList(base)
 	var skipped, withOptions []string
+	dropped := map[string]bool{}
 	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.Compare) {
 		variables := groups["_meta"].Variables[host]
 		connection, _ := variables.text("ansible_connection")
@@ -140,7 +168,12 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			skipped = append(skipped, host)
 			continue
 		}
-		if variables["ansible_ssh_common_args"] != nil || variables["ansible_ssh_extra_args"] != nil {
+		for name := range variables {
+			if !slices.Contains(usedVariables, name) {
+				dropped[name] = true
+			}
+		}
+		if _, hasOthers := variables.jumpHost(); hasOthers {
 			withOptions = append(withOptions, host)
 		}
 		if err := addInventoryHost(list, host, variables, defaults, memberships[host]); err != nil {
@@ -154,7 +187,10 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 		c.Notef("left out, because Ansible does not reach them over SSH: %s", nameset.Text(skipped, 20))
 	}
 	if len(withOptions) > 0 {
-		c.Notef("fleet ignores the inventory's ssh arguments; give them with -J or -o, or in your SSH configuration: %s", nameset.Text(withOptions, 20))
+		c.Notef("fleet ignores the inventory's ssh arguments other than a jump host; give them with -o, or in your SSH configuration: %s", nameset.Text(withOptions, 20))
+	}
+	if len(dropped) > 0 {
+		c.Notef("fleet does not use these variables of the inventory: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
 	}
 	return list.result()
 }
@@ -177,7 +213,12 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 			words = append(words, "label.group."+group+"=yes")
 		}
 	}
-	list.add("the host "+host, words, cmp.Or(identity, defaults.identity))
+	var own sshconfig.Flags
+	own.Jump, _ = variables.jumpHost()
+	if identity = cmp.Or(identity, defaults.identity); identity != "" {
+		own.Identities = []string{identity}
+	}
+	list.add("the host "+host, words, own)
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 // This file reads hosts from a CSV file with a header, as spreadsheets save it.
@@ -33,7 +34,7 @@ func tableColumn(heading string) string {
 	return ""
 }
 
-// openTable returns a reader that has read the header, and the header. It chooses the separator, which depends on the
+// openTable returns a reader that has read the header, and the header. It skips titles. It chooses the separator, which depends on the
 // language of the spreadsheet. The header is nil if no separator gives a column for the host.
 func openTable(text []byte) (*csv.Reader, []string) {
 	for _, separator := range []rune{',', ';', '\t'} {
@@ -41,15 +42,30 @@ func openTable(text []byte) (*csv.Reader, []string) {
 		r.Comma = separator
 		r.FieldsPerRecord = -1
 		r.Comment = '#'
-		header, err := r.Read()
-		if err == nil && strings.HasPrefix(header[0], "sep=") { // Excel's line that names the separator
-			header, err = r.Read()
-		}
-		if err == nil && slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" }) {
-			return r, header
+		for row := 0; row < maxTitleRows; row++ {
+			header, err := r.Read()
+			if err != nil {
+				continue
+			}
+			if strings.HasPrefix(header[0], "sep=") { // Excel's line that names the separator
+				row--
+				continue
+			}
+			// Below a title, one cell is not enough: a list in fleet's own format can have a host named "host".
+			hasHost := slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" })
+			if hasHost && (row == 0 || len(header) > 1) {
+				return r, header
+			}
 		}
 	}
 	return nil, nil
+}
+
+// noteCapitals warns of a heading such as LABEL.ROLE. Headings ignore case, but the keys of labels do not.
+func noteCapitals(column string, notef func(string, ...any)) {
+	if key, isLabel := strings.CutPrefix(column, "label."); isLabel && key != strings.ToLower(key) {
+		notef("warning: the label %s has capital letters, so -l %[2]s=… does not select it; to change that, name the column label.%[2]s", key, strings.ToLower(key))
+	}
 }
 
 // isTable reports whether a hosts file is a table. A host named "host" in fleet's own format is none.
@@ -64,6 +80,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 	columns := make([]string, len(header))
 	for i, heading := range header {
 		columns[i] = tableColumn(heading)
+		noteCapitals(columns[i], c.Notef)
 		switch {
 		case columns[i] == "" && strings.TrimSpace(heading) != "":
 			c.Notef("the column %q is ignored; for a label, name it label.KEY", heading)
@@ -89,7 +106,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		case err != nil:
 			list.refuse(where, err)
 		case words != nil:
-			list.add(where, words, "")
+			list.add(where, words, sshconfig.Flags{})
 		}
 	}
 	return list.result()

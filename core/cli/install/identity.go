@@ -19,7 +19,7 @@ type identityOptions struct {
 
 func (o *identityOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: its host name)"),
+		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: a HOST without dots, or else its own host name)"),
 		o.labelFlag(),
 	}
 }

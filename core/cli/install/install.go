@@ -44,7 +44,7 @@ func installCommand(b env.Build) *command.Command {
 	opts := new(installOptions)
 	return &command.Command{
 		Name:    "install",
-		Args:    "HOST",
+		Args:    "HOST…",
 		Summary: "install the agent on a machine over SSH",
 		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify,
 credential, service, first-check, match. You can interrupt it and run it again at any
@@ -69,8 +69,7 @@ of the same name, such as that of a reinstalled server, and gives its labels to 
 On a terminal, fleet asks first, except with --yes, --json or --hosts.
 
 fleet help hosts explains --hosts, --signers, --proxy and --listen.`,
-		Max:        1,
-		Positional: []*string{&opts.host},
+		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
 			command.Flags{
 				env.ScopeFlag(&opts.scope),
@@ -95,14 +94,14 @@ func (opts *installOptions) hostsFlags() command.Flags {
 // paceFlags returns the flags that need --hosts.
 func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
-		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with --hosts, install on `N` hosts at once, or on N% of them"),
-		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with --hosts, start no more installs after `N` failures; 0 means no limit"),
-		command.Bool(&opts.pace.DryRun, "dry-run", "with --hosts, only list the hosts, and the names, labels and versions that would change"),
+		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with several hosts, install on `N` hosts at once, or on N% of them"),
+		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with several hosts, start no more installs after `N` failures; 0 means no limit"),
+		command.Bool(&opts.pace.DryRun, "dry-run", "with several hosts, only list the hosts, and the names, labels and versions that would change"),
 	}
 }
 
 func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	opts.host = strings.TrimSpace(opts.host)
+	opts.host = strings.TrimSpace(c.Arg(0))
 	e.SignKey = opts.signKey
 	request, err := opts.request(c)
 	if err != nil {
@@ -112,7 +111,7 @@ func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call
 		return err
 	}
 	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
-	if opts.hostsFile != "" {
+	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return installMany(ctx, e, request, opts.hostsFile, opts.pace, &opts.catchUp)
 	}
 	return opts.installOne(ctx, e, c, request)
@@ -177,6 +176,10 @@ func (opts *installOptions) check(c *command.Call) error {
 		return fault.Usagef("HOST, --name and --fingerprint cannot be used with --hosts; put them in the hosts file")
 	case opts.hostsFile != "":
 		return opts.destination.Check(c)
+	case len(c.Args) > 1 && (name != "" || len(opts.destination.Fingerprints) > 0):
+		return fault.Usagef("--name and --fingerprint need a single HOST").WithHint("a hosts file has them for each host: fleet help hosts")
+	case len(c.Args) > 1:
+		return opts.destination.Check(c, c.Args...)
 	}
 	if err := opts.destination.Check(c, opts.host); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/compose"
@@ -36,7 +37,7 @@ type hostsRun struct {
 	catchUp *releasing.CatchUp
 }
 
-// installMany installs on every host in the file and prints the results. base holds the options for all hosts.
+// installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
 func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace, catchUp *releasing.CatchUp) error {
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call, base, file)
@@ -84,6 +85,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.apply(ctx, m, o)
 	what.Machine, what.Words = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
+	noteLeftGroups(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
 		what.Words += "; " + note
 	}
@@ -136,6 +138,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		if o.Name != m.Name {
 			r.noteNamesakes(ctx, at, o.Name)
 		}
+		noteLeftGroups(at, m, o)
 		changes = append(changes, r.agentChanges(at, m.Agent)...)
 		return fanout.Outcome{Changes: changes, Words: "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
 	}
@@ -215,4 +218,19 @@ func keptWords(m wire.Machine, o install.Options) string {
 		return ""
 	}
 	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
+}
+
+// noteLeftGroups names the groups that a machine has, and that its inventory no longer gives it. Selectors still find it there.
+func noteLeftGroups(at *fanout.One, m wire.Machine, o install.Options) {
+	var groups, removals []string
+	for _, key := range slices.Sorted(maps.Keys(m.Labels)) {
+		if group, isGroup := strings.CutPrefix(key, "group."); isGroup && o.Labels[key] == "" {
+			groups = append(groups, group)
+			removals = append(removals, key+"-")
+		}
+	}
+	if len(groups) > 0 && o.FromInventory {
+		step := remedy.Fix("to remove those labels", append([]string{"label", m.Name}, removals...)...)
+		at.Notef("%s has left these groups of the inventory: %s; %s", m.Name, strings.Join(groups, ", "), step.Sentence())
+	}
 }
