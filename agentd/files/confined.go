@@ -150,5 +150,9 @@ func (f *Files) Within(tree Tree, home string) *Files {
 }
 
 func (c *Confined) Mkdir(name string, perm fs.FileMode) error {
-	return c.both("mkdir", name, name, func(root *os.Root, name, _ string) error { return root.Mkdir(name, perm) })
+	r, rel, err := c.find("mkdir", name)
+	if err != nil {
+		return err
+	}
+	return r.Mkdir(rel, perm)
 }

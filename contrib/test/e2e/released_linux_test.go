@@ -23,7 +23,11 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, release.NeedBeside(t).Bin)
+	need := release.NeedBeside
+	if release == released.Second { // TestDataOfReleaseOpensWhole has the stored data of the later releases
+		need = release.Need
+	}
+	before := newWorldOf(t, need(t).Bin)
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box", "--label", "env=prod")
 	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)

@@ -101,11 +101,17 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 // machine that was approved by its code.
 func (r replacer) precedes(old ask.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
-	if l := old.Link; l != nil && o.Host != "" {
-		mayDelete := isOwn || r.plane.Team() != nil // a colleague may have installed it
-		return mayDelete && l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope
+	inTeam := r.plane.Team() != nil
+	takesIdleName := o.Name == m.Name && !install.Running(old.Machine)
+	l := old.Link
+	switch {
+	case l == nil || o.Host == "":
+		return isOwn && takesIdleName
+	case l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope:
+		return isOwn || inTeam
 	}
-	return isOwn && o.Name == m.Name && !install.Running(old.Machine)
+	// A colleague spells the destination differently, and the server may have a new address. Names in a team are unique.
+	return inTeam && takesIdleName
 }
 
 // inherit gives a reinstalled machine the labels of the old one, except those that it has or that the command gives. It comes

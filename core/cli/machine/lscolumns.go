@@ -114,5 +114,5 @@ func printCSV(ctx context.Context, c *command.Call, layout listLayout, source ma
 			rows[1+i] = append(rows[1+i], column.value(&list.Machines[i]))
 		}
 	}
-	return screen.WriteCSV(c.Stdout.Lines(), rows)
+	return screen.WriteCSV(c.Stdout.Raw(), rows)
 }

@@ -266,7 +266,7 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 		return "it cannot save its new credential: " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
 	case view.UsedOldGeneration(m):
 		return "it uses an outdated credential: its disk was restored or copied",
-			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)
+			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", m.ID)
 	case isStuck(m):
 		return "it has begun a rotation and does not finish it", "fleet logs " + name + " --request --wait"
 	case m.Lifecycle.State == wire.LifecycleStopped:

@@ -67,6 +67,9 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		what = b.Release.String() + " " + what
 	}
 	show := remedy.Look(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
+	if b.LackFiles > 0 {
+		show.Text += fmt.Sprintf("; %d of them only lack files of --fetch, which a retry does not bring", b.LackFiles)
+	}
 	retry := remedy.Fix("once the cause is gone", "order", "retry", name).By(f.Caller.member())
 	isLatest := func(r release.Summary) bool {
 		return r.Problem == nil && r.Latest != nil && r.Latest.State != release.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)

@@ -60,7 +60,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known opera
 		return known, nil
 	case row.Admission != nil:
 		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no key for orders", m.Label()).
-			WithSteps(remedy.Fix("", "wait", name, "--for", "present"))
+			WithSteps(remedy.Look("", "wait", name, "--for", "present"))
 	case len(row.SealedAddress) == 0:
 		return known, nil
 	}

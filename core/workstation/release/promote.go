@@ -156,7 +156,7 @@ func (r *Release) judgePilots(v *Revision) (warnings []string, _ error) {
 	}
 	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), view.Names(failing)).
 		WithSteps(
-			remedy.Fix("to see what to do", "overview"),
+			remedy.Look("to see what to do", "overview"),
 			remedy.Fix("if the version is not the cause, fix the machine, or publish the version for all with fleet run --release"),
 		)
 }

@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -148,8 +149,8 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	for _, m := range s.members {
 		submitted = submitted || m.Order.ID != ""
 		retriable = retriable || m.Order.ID != "" && m.Order.Failed()
-		if m.Order.Code == wire.OrderUndone || m.Order.Code == wire.OrderUndoFailed {
-			retryText = "first fix the cause above; to run the same change again"
+		if slices.Contains([]string{wire.OrderUndone, wire.OrderUndoFailed, wire.OrderUnverified}, m.Order.Code) {
+			retryText = "first fix the cause; to run the same change again"
 		}
 	}
 	if !submitted {
