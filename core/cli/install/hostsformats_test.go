@@ -86,6 +86,7 @@ ops@10.0.0.9 main group.db=yes /keys/db
 ops@web1:2222 web1 group.prod=yes group.web=yes
 ops@web2:2222 web2 group.prod=yes group.web=yes
 left out, because Ansible does not reach them over SSH: here
+fleet does not use these variables of the inventory: ansible_password
 `
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("LC_ALL", "C.UTF-8")
