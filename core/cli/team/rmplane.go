@@ -155,8 +155,6 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 // restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
 func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, before []operator.TeamEntry) {
 	_, client, connectErr := factory.Of(c).Connect()
-	if connectErr == nil {
-	}
 	for _, was := range before {
 		entry, err := p.Entries().Get(was.ID)
 		if err != nil || entry.ID == "" || maps.Equal(entry.GivenLabels(), was.GivenLabels()) {
