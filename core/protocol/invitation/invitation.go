@@ -21,6 +21,9 @@ import (
 // MaxSize is the maximum size of an invitation, in bytes.
 const MaxSize = 4096
 
+// MaxSSHKeys is how many fingerprints fit into an invitation.
+const MaxSSHKeys = 40
+
 // Invitation is the content of the file. Only Secret is always set.
 type Invitation struct {
 	Secret  secret.Text
@@ -36,6 +39,10 @@ type Invitation struct {
 	Directory *Directory
 	// Lasting is true for the file of a limited key, which works again and again.
 	Lasting bool
+	// SSHKeys has the fingerprints of the keys that the invitation is for. They only help to find the key: the servers decide.
+	SSHKeys []string
+	// Replaces is the fingerprint of the person's key that the login removes from the team, or "".
+	Replaces string
 }
 
 // Directory says where a team's directory is.
@@ -61,6 +68,8 @@ const (
 	wordKey         = "key"
 	wordLastingKey  = "lasting-key"
 	wordTeam        = "team"
+	wordSSHKey      = "ssh-key"
+	wordReplaces    = "replaces"
 	wordRestored    = "restored"
 )
 
@@ -77,6 +86,12 @@ func (i Invitation) Format() secret.Text {
 		add(wordTeam, d.Team)
 		add(wordDepot, d.Depot)
 		add(wordDepotPin, d.DepotPin)
+	}
+	for _, fingerprint := range i.SSHKeys {
+		add(wordSSHKey, fingerprint)
+	}
+	if i.Replaces != "" {
+		add(wordReplaces, i.Replaces)
 	}
 	if i.TeamPin != "" {
 		add(wordTeamPin, string(i.TeamPin))
@@ -99,7 +114,7 @@ func Parse(text []byte) (i Invitation, err error) {
 	if len(text) > MaxSize {
 		return i, fmt.Errorf("it is longer than %d bytes", MaxSize)
 	}
-	words := strings.Fields(string(textfile.Decode(text))) // mail can wrap a line at its space
+	words := unwrap(string(textfile.Decode(text)))
 	if len(words) == 0 {
 		return i, nil
 	}
@@ -109,6 +124,9 @@ func Parse(text []byte) (i Invitation, err error) {
 		return Invitation{}, errors.New("the team's pin in it is cut short or malformed")
 	}
 	if err := i.parseTeam(words); err != nil {
+		return Invitation{}, err
+	}
+	if err := i.parseSSHKeys(words); err != nil {
 		return Invitation{}, err
 	}
 	if slices.Contains(words, wordPlane) {
@@ -139,6 +157,25 @@ func (i *Invitation) parseTeam(words []string) error {
 	i.Directory = &Directory{Team: valueOf(words, wordTeam), Depot: url, DepotPin: valueOf(words, wordDepotPin)}
 	if err != nil || !teamlist.IsTeamID(i.Directory.Team) || !isPin(i.Directory.DepotPin) {
 		return errMalformed
+	}
+	return nil
+}
+
+// parseSSHKeys sets SSHKeys and Replaces.
+func (i *Invitation) parseSSHKeys(words []string) error {
+	for n, word := range words {
+		if word != wordSSHKey && word != wordReplaces {
+			continue
+		}
+		fingerprint := valueOf(words[n:], word)
+		switch {
+		case !wire.IsFingerprint(fingerprint):
+			return errMalformed
+		case word == wordReplaces:
+			i.Replaces = fingerprint
+		default:
+			i.SSHKeys = append(i.SSHKeys, fingerprint)
+		}
 	}
 	return nil
 }

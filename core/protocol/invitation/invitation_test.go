@@ -1,6 +1,8 @@
 package invitation
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -73,4 +75,22 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("the pin %q is accepted", got.TeamPin)
 		}
 	})
+}
+
+func TestInvitationSurvivesWrappingAtAnyColumn(t *testing.T) {
+	job := ofJob
+	job.Secret = secret.New("fi_")
+	job.Key = secret.Of("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
+	job.SSHKeys = []string{"SHA256:" + strings.Repeat("A", 43), "SHA256:" + strings.Repeat("E", 43)}
+	job.Replaces = "SHA256:" + strings.Repeat("I", 43)
+	for _, text := range []string{job.Format().Reveal(), ofSetup.Format().Reveal()} {
+		for width := 24; width < 90; width++ {
+			for _, lineBreak := range []string{"\r\n", "=\r\n", " \n> "} {
+				wrapped := regexp.MustCompile(fmt.Sprintf(`(.{%d})(.)`, width)).ReplaceAllString(text, "${1}"+lineBreak+"${2}")
+				if got, err := Parse([]byte(wrapped + "\n\nBest wishes")); err != nil || got.Format().Reveal() != text {
+					t.Fatalf("%v:\n%s", err, wrapped)
+				}
+			}
+		}
+	}
 }

@@ -33,11 +33,14 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	// Only limited keys get a reusable invitation, because a full member's invitation decrypts the team's private key.
 	full := slices.DeleteFunc(slices.Clone(keys), func(key teamdir.Key) bool { return key.Limited })
 	invited.Lasting = len(full) == 0
-	if !invited.Lasting && !v.Mode().InDepot() {
-		return invited, nil
-	}
 	if !invited.Lasting {
 		keys = full
+	}
+	for _, key := range keys[:min(len(keys), invitation.MaxSSHKeys)] {
+		invited.SSHKeys = append(invited.SSHKeys, key.Fingerprint)
+	}
+	if !invited.Lasting && !v.Mode().InDepot() {
+		return invited, nil
 	}
 	own, err := depot.NewKey()
 	if err != nil {
