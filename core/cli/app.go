@@ -26,6 +26,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -34,6 +35,7 @@ import (
 
 // Main runs a command line of fleet and returns its exit code.
 func Main(args []string, std command.IO, b env.Build) int {
+	std.Getenv = factory.HideSecrets(std.Getenv)
 	return App(std.Getenv, b).Main(machine.OrGreeting(args), std)
 }
 

@@ -112,9 +112,9 @@ your SSH configuration and can be deleted.`}
 // otherVariables has the variables that are more than the value of a flag.
 var otherVariables = [][2]string{
 	{"FLEET_ARTIFACT_DIR", "the first directory to search for artifacts"},
-	{factory.InviteVariable, "the file from fleet team add --invite with which a job finds its team"},
+	{factory.InviteVariable, "the invitation of a job, as a path or as its content"},
 	{"FLEET_PLUGIN_DIR", "the first directory to search for plugins"},
-	{"FLEET_SIGN_KEY", "the private key of a job, or the one that signs artifacts"},
+	{"FLEET_SIGN_KEY", "the private key of a job, as a path or as its content; or the path of the key that signs artifacts"},
 	{"HTTPS_PROXY, NO_PROXY", "the proxy for the plane and the depot"},
 	{"NO_COLOR, TERM=dumb", "print no colors"},
 	{"AWS_*", "the credentials for a depot in a bucket: see fleet help depot use"},

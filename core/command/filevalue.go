@@ -11,6 +11,9 @@ import (
 // CI systems keep secrets in variables, so people give a file's content where its path belongs. Errors and hints quote paths,
 // and end up in logs. No command therefore gets such a value: the checks here cover every flag whose usage says `FILE`.
 
+// Withheld replaces a secret in the environment of a child process. It counts as content.
+const Withheld = "[secret]"
+
 // IsContent reports whether a value that should be a path looks like the content of a secret file.
 func IsContent(value string) bool {
 	if !looksLikeContent(value) {
@@ -21,6 +24,9 @@ func IsContent(value string) bool {
 }
 
 func looksLikeContent(value string) bool {
+	if value == Withheld || strings.HasPrefix(value, "Zmlf") { // an invitation in base64
+		return true
+	}
 	isURL := strings.Contains(value, "://") // of a proxy or a database
 	return isURL || strings.Contains(value, "\n") || strings.Contains(value, "password=") || secret.IsIn(value)
 }

@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -21,7 +20,7 @@ func UseInvited(ctx context.Context, c *command.Call, plane *operator.Plane, inv
 		return false, err
 	}
 	defer d.Close()
-	key := keyring.Key{Call: c, Plane: plane}
+	key := factory.SigningKey(c, plane, "")
 	defer key.Close()
 	if _, err := key.NeedsTouch(); err != nil { // this finds the key
 		return false, err
@@ -30,7 +29,7 @@ func UseInvited(ctx context.Context, c *command.Call, plane *operator.Plane, inv
 	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.Of(key.Signer.PublicKey()).Key); err != nil {
 		return false, err
 	}
-	if err := testDepot(ctx, c, d, &key); err != nil {
+	if err := testDepot(ctx, c, d, key); err != nil {
 		return false, err
 	}
 	if v := plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {

@@ -16,7 +16,6 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -104,17 +103,17 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
-	key := keyring.Key{Call: e.Call, Plane: plane, File: opts.signKey}
+	key := factory.SigningKey(e.Call, plane, opts.signKey)
 	defer key.Close()
 	if opts.forMeetings {
-		return useForMeetings(ctx, c, place, &key)
+		return useForMeetings(ctx, c, place, key)
 	}
 	d, err := factory.Of(c).DepotAt(place)
 	if err != nil {
 		return err
 	}
 	defer d.Close()
-	if err := testDepot(ctx, c, d, &key); err != nil {
+	if err := testDepot(ctx, c, d, key); err != nil {
 		return operator.DepotFault(err)
 	}
 	if err := choose(c, plane, place); err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -35,6 +34,7 @@ type Login struct {
 	Risks      string // the value of --accept-risk
 	newTeam    string
 	invite     invitation.Invitation
+	key        *keyring.Source
 }
 
 // Reopen logs in with the invitation of a restored server, and brings that server up to date. It prints only notes.
@@ -61,8 +61,9 @@ stops and names the risk.
 Otherwise, without URL, fleet logs in to the plane that --plane names, or else to the
 plane of the last login.
 
-fleet signs with the key that --key names, or else with the key of the last login to
-this plane, or else with the only key in the ssh-agent and ~/.ssh.
+fleet signs with the key that --key names, or else with the key that the invitation is
+for, or else with the key of the last login to this plane, or else with the only key in the
+ssh-agent and ~/.ssh.
 
 A key that the plane does not know needs an invitation. With one from planed init or
 fleet person add, the first login to a private plane also needs the URL, and --ca-pin
@@ -170,7 +171,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	case known != nil:
 		roots = known.RootsPEM()
 	}
-	key, done, err := keyring.Login(c, "--key", opts.KeyFile, known)
+	key, done, err := opts.keySource(c).Open(c, known)
 	if errors.Is(err, keyring.ErrNoKey) && invite.Servers != nil {
 		key, done, err = createKey(c)
 	}
@@ -193,6 +194,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	}
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: url,
 		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Secret.Reveal()})
+	err = keyring.NameRefused(err, key.PublicKey(), invite.SSHKeys)
 	fp := ssh.FingerprintSHA256(key.PublicKey())
 	if fault.CodeOf(err) == wire.CodeUnauthorized && invite.Secret.Reveal() == "" {
 		return nil, factory.Of(c).ExplainLimitedKey(url, fp, err)
@@ -217,18 +219,25 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 			c.Notef("cannot end the login session of %s: %s; fleet logout tries again", known.Login().Person(), fault.Of(err).Msg)
 		}
 	}
-	if named := opts.KeyFile; named != "" || known == nil || known.Login().Key() != fp {
-		if named != "" {
-			if named, err = filepath.Abs(named); err != nil {
-				return nil, err
-			}
-		}
-		if err := saved.Login().SetKeyFile(named); err != nil {
+	if file := opts.keySource(c).File(); file != "" || known == nil || known.Login().Key() != fp {
+		if err := saved.Login().SetKeyFile(file); err != nil {
 			return nil, err
 		}
 	}
 	nameNewKeys(ctx, c, client.As(secret.Of(answer.Token)), answer.Person, fp)
 	return &wire.Whoami{Schema: wire.SchemaWhoami, Plane: url, Kind: "person", Name: answer.Person, Role: answer.Role, Key: fp, ExpiresAt: &answer.ExpiresAt}, nil
+}
+
+// keySource returns the key of the login. The invitation must have been read.
+func (opts *Login) keySource(c *command.Call) *keyring.Source {
+	switch who := factory.Of(c).Identity; {
+	case opts.key != nil:
+	case who.Job != nil && opts.KeyFile == "":
+		opts.key = who.JobKey()
+	default:
+		opts.key = keyring.NewSource("--key", opts.KeyFile, opts.invite.SSHKeys...)
+	}
+	return opts.key
 }
 
 // nameNewKeys warns about keys that were added to the person's account within the last hour. Such keys
@@ -302,7 +311,7 @@ func readInvite(c *command.Call, f string) (text []byte, err error) {
 	if f == "-" {
 		text, err = io.ReadAll(io.LimitReader(c.Input(), invitation.MaxSize+1))
 	} else {
-		text, err = operator.ReadSecret(f)
+		text, err = operator.ReadInvitation(f)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

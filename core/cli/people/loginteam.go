@@ -22,13 +22,13 @@ import (
 // FetchDirectory gets the directory of an invitation that names one into "dir".
 func (opts *Login) FetchDirectory(ctx context.Context, c *command.Call, dir string) error {
 	known, _ := factory.Of(c).Dirs.OpenPlane("") // it only helps to choose among several keys
-	signer, done, err := keyring.Login(c, "--key", opts.KeyFile, known)
+	signer, done, err := opts.keySource(c).Open(c, known)
 	if err != nil {
 		return err
 	}
 	defer done()
 	s := team.Session{Printer: c, Dirs: factory.Of(c).Dirs, Key: chosenKey{signer, c}, DepotClient: factory.Of(c).DepotClient}
-	return team.FetchInvited(ctx, s, opts.invite, dir)
+	return keyring.NameRefused(team.FetchInvited(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
 // chosenKey is a team.SigningKey that its finder closes.
@@ -87,8 +87,8 @@ func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, ac
 	}
 	err = factory.Of(c).ChooseTeam(p, v, func(choice *operator.TeamChoice) {
 		choice.Dir = v.Dir
-		if opts.KeyFile != "" && len(choice.SSHArgs) == 0 {
-			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.KeyFile}}.Absolute().Args()
+		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
+			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()
 		}
 	})
 	if err == nil {

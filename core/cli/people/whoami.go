@@ -10,17 +10,26 @@ import (
 	"fleet.example/fleet/core/workstation/factory"
 )
 
+// whoamiDoc adds to the plane's answer what only this computer knows.
+type whoamiDoc struct {
+	wire.Whoami
+	IdentityFrom string `json:"identity_from,omitempty"`
+	KeyFrom      string `json:"key_from,omitempty"`
+}
+
 func whoamiCommand() *command.Command {
 	return &command.Command{
 		Name:    "whoami",
 		Summary: "show who you are at the plane",
+		Help:    "Standard error names your key, and says where the identity and the key come from.",
 		Flags:   command.JSONFlags(false),
 		Run:     runWhoami,
 	}
 }
 
 func runWhoami(ctx context.Context, c *command.Call) error {
-	_, client, err := factory.Of(c).Connect()
+	f := factory.Of(c)
+	p, client, err := f.Connect()
 	if err != nil {
 		return err
 	}
@@ -29,9 +38,10 @@ func runWhoami(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	identityFrom, keyFrom := f.Origins(p)
 	if c.WantsJSON() {
 		who.Schema = wire.SchemaWhoami
-		return c.Print(who)
+		return c.Print(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom})
 	}
 	rights := who.Role
 	if len(who.Scopes) > 0 {
@@ -42,5 +52,9 @@ func runWhoami(ctx context.Context, c *command.Call) error {
 		until = ", until " + who.ExpiresAt.Local().Format(time.DateTime)
 	}
 	_, err = c.Stdout.Printf("%s %s (%s) at %s%s\n", who.Kind, who.Name, rights, client.URL(), until)
+	c.Notef("identity from %s", identityFrom)
+	if who.Key != "" && keyFrom != "" {
+		c.Notef("key %s from %s", who.Key, keyFrom)
+	}
 	return err
 }

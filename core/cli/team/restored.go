@@ -19,7 +19,6 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
@@ -127,7 +126,7 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	if err := r.checkRoot(ctx, p); err != nil {
 		return err
 	}
-	key := keyring.Key{Call: r.call, Plane: p, File: r.opts.OrOrder.SignKey}
+	key := factory.SigningKey(r.call, p, r.opts.OrOrder.SignKey)
 	defer key.Close()
 	public, err := key.PublicKey()
 	if err != nil {

@@ -5,6 +5,8 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
@@ -56,13 +58,21 @@ func (f *Factory) DepotAt(place depot.Location) (*operator.Depot, error) {
 	}
 	if p, err := f.optionalPlane(); err == nil { // a depot also works without a plane
 		access.Team = p.Team()
-		access.SignPass = func(message []byte) ([]byte, error) {
-			key := f.ownSession(p).Key
-			defer key.Close()
-			return key.Sign(message, wire.NamespacePass)
-		}
+		access.SignPass = func(message []byte) ([]byte, error) { return f.signPass(p, message) }
 	}
 	return operator.OpenDepot(f.Dirs, place, access)
+}
+
+// signPass signs the request for a pass. A token without a key lacks a right, and has not mistyped the command.
+func (f *Factory) signPass(p *operator.Plane, message []byte) ([]byte, error) {
+	key := f.ownSession(p).Key
+	defer key.Close()
+	signature, err := key.Sign(message, wire.NamespacePass)
+	if cause := fault.Of(err); cause != nil && cause.Exit == fault.Usage && f.Identity.HasToken() {
+		return nil, fault.New(fault.Refused, cause.Code, "the depot serves only the team's keys, and a token is not enough: %w", err).
+			WithSteps(remedy.Fix("to give the job a key", "team", "add", "NAME", "--key", "FILE", "--view", "--invite", "FILE").AsAdmin().WithPlaceholder())
+	}
+	return signature, err
 }
 
 // MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else the one beside the bucket, or else

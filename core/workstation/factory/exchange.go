@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )
@@ -37,11 +38,17 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	if v, _ := f.Dirs.TeamAt(dir); f.isUnconfirmed(v) { // namedTeam has read the view
-		s := f.ownSession(new(operator.Plane))
-		s.Plane = nil
-		f.joinErr = team.FetchInvited(ctx, s, *job, dir)
+	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeam has read the view
+		return
 	}
+	s := f.ownSession(new(operator.Plane))
+	s.Plane = nil
+	defer s.Key.Close()
+	public, err := s.Key.PublicKey()
+	if err == nil {
+		err = keyring.NameRefused(team.FetchInvited(ctx, s, *job, dir), public, job.SSHKeys)
+	}
+	f.joinErr = err
 }
 
 // FetchTeam gets the colleagues' changes from the depot, once for each command. A failure is only a warning. A Plane that

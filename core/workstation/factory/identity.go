@@ -1,32 +1,25 @@
 package factory
 
 import (
-	"fmt"
+	"cmp"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// The variables of a job.
-const (
-	InviteVariable = "FLEET_INVITE_FILE"
-	KeyVariable    = "FLEET_SIGN_KEY"
-)
-
-// Identity says who is acting. The zero value is the person who has logged in on this computer.
+// Identity says who is acting: a job, a token, or else the person who has logged in on this computer.
 type Identity struct {
 	// Job is the invitation in InviteVariable, or nil.
 	Job *invitation.Invitation
 	// TokenFile has the automation token that replaces a login, or is empty.
 	TokenFile string
 
-	flagKey     string // the value of --sign-key
-	variableKey string // the value of KeyVariable
+	flagValue   string          // of --sign-key
+	flagKey     *keyring.Source // nil without --sign-key
+	variableKey *keyring.Source // nil without KeyVariable
 }
 
 // HasToken reports whether an automation token replaces the login.
@@ -34,34 +27,81 @@ func (who Identity) HasToken() bool { return who.TokenFile != "" }
 
 func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err error) {
 	who.TokenFile = globals.TokenFile
-	who.variableKey = c.Getenv(KeyVariable)
-	c.Bind(command.Flags{keyring.Flag(&who.flagKey)})
-	file := c.Getenv(InviteVariable)
-	if file == "" {
+	who.variableKey = keyOfVariable(c)
+	c.Bind(command.Flags{keyring.Flag(&who.flagValue)})
+	if who.flagValue != "" {
+		who.flagKey = keyring.NewSource("--sign-key", who.flagValue)
+	}
+	value := c.Getenv(InviteVariable)
+	if value == "" {
 		return who, nil
 	}
 	if !globals.TokenGiven { // a token in config.toml belongs to the account's owner
 		who.TokenFile = ""
 	}
-	who.Job, err = readJobInvitation(file)
+	who.Job, err = readJobInvitation(value)
 	return who, err
 }
 
-func readJobInvitation(file string) (*invitation.Invitation, error) {
-	if command.IsContent(file) {
-		return nil, command.ContentError(InviteVariable)
-	}
-	text, err := operator.ReadSecret(file)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", InviteVariable, err)
-	}
-	invited, err := invitation.Parse(text)
+// JobKey returns the key with which the job logs in. Job must be set.
+func (who Identity) JobKey() *keyring.Source {
+	return cmp.Or(who.variableKey, who.flagKey, keyring.NewSource(KeyVariable, "", who.Job.SSHKeys...))
+}
+
+// SigningKey returns the key that signs for a command. "named" is the value of --sign-key. The caller must close the key.
+func SigningKey(c *command.Call, p *operator.Plane, named string) *keyring.Key {
+	return &keyring.Key{Call: c, Plane: p, Source: Of(c).Identity.signingKey(p, named)}
+}
+
+func (who Identity) signingKey(p *operator.Plane, named string) *keyring.Source {
 	switch {
-	case err != nil:
-		return nil, fault.Usagef("cannot read %s: %s: %w", InviteVariable, file, err)
-	case !invited.Lasting:
-		return nil, fault.Usagef("%s must name the invitation of a limited key, and %s is not one", InviteVariable, file).
-			WithSteps(remedy.Fix("a person unsets the variable, and runs", "login", "--invite-file", file))
+	case named != "" && named == who.flagValue: // it may be a pipe, which the command can read only once
+		return who.flagKey
+	case named != "":
+		return keyring.NewSource("--sign-key", named)
+	case who.Job != nil:
+		return who.JobKey()
+	case who.variableHasLoggedIn(p):
+		return who.variableKey
 	}
-	return &invited, nil
+	return keyring.NewSource("--sign-key", "")
+}
+
+// depotKey returns the key that gets a pass. A job without an invitation needs the pass before it has logged in.
+func (who Identity) depotKey(p *operator.Plane) *keyring.Source {
+	if who.flagKey == nil && who.variableKey != nil && !hasFullLogin(p) {
+		return who.variableKey
+	}
+	return who.signingKey(p, who.flagValue)
+}
+
+// variableHasLoggedIn reports whether the stored login belongs to the key in KeyVariable.
+func (who Identity) variableHasLoggedIn(p *operator.Plane) bool {
+	return who.variableKey != nil && p.Login().Key() != "" && who.variableKey.Fingerprint() == p.Login().Key()
+}
+
+func hasFullLogin(p *operator.Plane) bool { return p.Login().Key() != "" && !p.Login().HasLimitedKey() }
+
+// Origins says where the identity and its key come from. A token has no key.
+func (f *Factory) Origins(p *operator.Plane) (identity, key string) {
+	switch who := f.Identity; {
+	case who.HasToken():
+		return f.tokenSetting() + " (" + who.TokenFile + ")", ""
+	case who.Job != nil:
+		return describeInvitation(f.call.Getenv(InviteVariable)), who.JobKey().Origin()
+	case who.variableHasLoggedIn(p):
+		return "the login of the key in " + KeyVariable, who.variableKey.Origin()
+	}
+	return "the last fleet login on this computer", keyring.NewSource("--key of that login", p.Login().KeyFile()).Origin()
+}
+
+// tokenSetting returns the flag, the variable or the file that names the token.
+func (f *Factory) tokenSetting() string {
+	settings, _ := Settings(f.call) // the command has read the same files
+	for _, s := range settings {
+		if s.Key == "token_file" {
+			return s.From
+		}
+	}
+	return "the configuration"
 }

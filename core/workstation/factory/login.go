@@ -1,7 +1,8 @@
 package factory
 
 import (
-	"path/filepath"
+	"cmp"
+	"slices"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -18,6 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // renewWithin is how much of a session must be left, so that it outlasts a command that waits for its orders.
@@ -45,34 +47,76 @@ func (f *Factory) token(p *operator.Plane, client *planeclient.Client) (secret.T
 	return token, err
 }
 
-// logInAlone renews the session of a limited key and of a job's key in FLEET_SIGN_KEY. That variable never replaces
-// the login of a member, who may have set it for artifacts.
-func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) (err error) {
-	c := f.call
-	named := f.Identity.variableKey
-	if named != "" {
-		if named, err = filepath.Abs(c.File(named)); err != nil {
-			return err
-		}
+// selfLoginKey returns the key that logs in by itself, or nil if a person must run fleet login.
+func (who Identity) selfLoginKey(p *operator.Plane) *keyring.Source {
+	login := p.Login()
+	switch {
+	case who.Job != nil:
+		return who.JobKey()
+	case login.HasLimitedKey():
+		return cmp.Or(who.variableKey, keyring.NewSource(KeyVariable, ""))
+	case who.variableKey == nil:
+		return nil
+	case login.Key() == "", p.Team().List.IsFormer(login.Key()): // no member's login is in the way
+		return who.variableKey
+	case who.variableKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
+		return nil
+	case login.KeyFile() != "", who.variableHasLoggedIn(p): // the same file or content has logged in before
+		return who.variableKey
 	}
-	isJob := named != "" && (p.Login().Key() == "" || named == p.Login().KeyFile() || p.Team().List.IsFormer(p.Login().Key()))
-	if !isJob && !p.Login().HasLimitedKey() {
+	return nil
+}
+
+// logInAlone makes sure that a key which logs in by itself has a session.
+func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) error {
+	source := f.Identity.selfLoginKey(p)
+	if source == nil {
+		f.warnOfIgnoredKey(p)
 		return nil
 	}
-	if named == "" || named == p.Login().KeyFile() {
-		if lasts, err := sessionLasts(c, p, client); lasts || err != nil {
+	isUnnamed := f.Identity.variableKey == nil && source != f.Identity.flagKey
+	if isUnnamed || source.Fingerprint() == p.Login().Key() {
+		if lasts, err := sessionLasts(f.call, p, client); lasts || err != nil {
 			return err
 		}
 	}
-	key, done, err := keyring.Login(c, KeyVariable, named, p)
+	key, done, err := source.Open(f.call, p)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := logIn(c, p, client, key); err != nil || named == "" {
+	if err := f.Identity.checkJobKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
 		return err
 	}
-	return p.Login().SetKeyFile(named)
+	if err := logIn(f.call, p, client, key); err != nil || isUnnamed {
+		return err
+	}
+	return p.Login().SetKeyFile(source.File())
+}
+
+// checkJobKey refuses a member's key beside a job's invitation.
+func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
+	holder, key := v.Holder(fingerprint)
+	switch {
+	case who.Job == nil, key == nil, key.Limited:
+		return nil
+	case slices.Contains(who.Job.SSHKeys, fingerprint): // an administrator has lifted the job's limits
+		return nil
+	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // perhaps the same, but older invitations do not name their key
+		return nil
+	}
+	return fault.Usagef("%s has the invitation of a job, but the key %s belongs to %s", InviteVariable, fingerprint, holder.Name).
+		WithSteps(remedy.Fix("set " + KeyVariable + " to the job's key"))
+}
+
+// warnOfIgnoredKey warns a job that runs in a member's account, and lacks its invitation.
+func (f *Factory) warnOfIgnoredKey(p *operator.Plane) {
+	if f.Identity.variableKey == nil {
+		return
+	}
+	if holder, key := p.Team().Holder(f.Identity.variableKey.Fingerprint()); key != nil && key.Limited {
+		f.call.Notef("fleet: warning: acting as %s, although %s has the key of %s; a job also needs %s", p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
+	}
 }
 
 // sessionLasts asks the plane, because a new role or a restore ends a session early.
@@ -104,7 +148,7 @@ func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key s
 	}
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: p.URL(), PublicKey: public.Key, Signature: string(signature)})
 	if err != nil {
-		return explainRefusal(fault.Of(err), p, public.Fingerprint)
+		return explainRefusal(fault.Of(keyring.NameRefused(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
 	if err := p.Login().Keep(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
 		return err

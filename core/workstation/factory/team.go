@@ -99,16 +99,17 @@ func (f *Factory) NoteForTeam(change operator.TeamChange) error {
 
 // TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
 func TeamSession(c *command.Call, p *operator.Plane, signKey string) team.Session {
-	return Of(c).session(c, p, signKey)
+	f := Of(c)
+	return f.session(c, p, f.Identity.signingKey(p, signKey))
 }
 
-func (f *Factory) session(c *command.Call, p *operator.Plane, signKey string) team.Session {
+func (f *Factory) session(c *command.Call, p *operator.Plane, key *keyring.Source) team.Session {
 	return team.Session{
 		Printer:     c,
 		Quiet:       c.WantsJSON(),
 		Dirs:        f.Dirs,
 		Plane:       p,
-		Key:         &touchingKey{keyring.Key{Call: c, Plane: p, File: signKey}},
+		Key:         &touchingKey{keyring.Key{Call: c, Plane: p, Source: key}},
 		DepotClient: f.DepotClient,
 		Follow:      func(v *teamdir.View) error { return f.FollowTeam(p, v) },
 		Choose:      func(v *teamdir.View, change func(*operator.TeamChoice)) error { return f.ChooseTeam(p, v, change) },
@@ -117,13 +118,9 @@ func (f *Factory) session(c *command.Call, p *operator.Plane, signKey string) te
 	}
 }
 
-// ownSession returns a session with the key that the command signs with.
+// ownSession returns a session with the key that the command shows to the depot.
 func (f *Factory) ownSession(p *operator.Plane) team.Session {
-	signKey := f.Identity.flagKey
-	if signKey == "" && (p.Login().Key() == "" || p.Login().HasLimitedKey()) { // a member can have set the variable for artifacts
-		signKey = f.Identity.variableKey
-	}
-	return f.session(f.call, p, signKey)
+	return f.session(f.call, p, f.Identity.depotKey(p))
 }
 
 // touchingKey asks for each touch of a security key.

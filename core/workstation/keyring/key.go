@@ -14,9 +14,9 @@ import (
 
 // Key signs orders and the files of a team. It is not safe for concurrent use.
 type Key struct {
-	Call  *command.Call
-	Plane *operator.Plane
-	File  string // --sign-key, or "" for the login key
+	Call   *command.Call
+	Plane  *operator.Plane
+	Source *Source
 
 	Signer ssh.Signer
 	done   func() // closes the connection to the ssh-agent
@@ -59,13 +59,13 @@ func (k *Key) Sign(message []byte, namespace string) ([]byte, error) {
 }
 
 func (k *Key) open() error {
-	signer, done, err := Login(k.Call, "--sign-key", k.File, k.Plane)
+	signer, done, err := k.Source.Open(k.Call, k.Plane)
 	if err != nil {
 		return err
 	}
 	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
 	// only when the machine fetches the order.
-	if fp := k.Plane.Login().Key(); k.File == "" && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
+	if fp := k.Plane.Login().Key(); !k.Source.namesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
 			WithHint("name the key with --sign-key FILE")
@@ -85,7 +85,7 @@ func (k *Key) Close() {
 }
 
 // Usage is the help text of a flag that names a key to sign with.
-const Usage = "private key `FILE`, or the public file of a key that the ssh-agent holds"
+const Usage = "private key `FILE`, or the public key or fingerprint of a key that ssh finds"
 
 // Flag returns --sign-key.
 func Flag(into *string) command.Flag {

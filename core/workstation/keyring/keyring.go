@@ -89,8 +89,9 @@ func (k *keyring) addAgent(socket string) {
 	signers, err := fleetssh.AgentKeys(conn, agent.NewClient(conn), 2*time.Minute) // allow time to touch a security key
 	k.agentErr = err
 	for _, s := range signers {
-		if _, isCert := s.PublicKey().(*ssh.Certificate); !isCert {
-			k.inAgents = append(k.inAgents, candidate{s, "ssh-agent"})
+		key := asPlainKey(s)
+		if key != nil && withFingerprint(k.inAgents, ssh.FingerprintSHA256(key.PublicKey())) == nil {
+			k.inAgents = append(k.inAgents, candidate{key, "ssh-agent"})
 		}
 	}
 }
@@ -116,20 +117,15 @@ func (k *keyring) addConfigured() {
 	}
 }
 
-// named returns the key that a file holds or names.
-func (k *keyring) named(path string) (ssh.Signer, error) {
-	s, err := namedKey(path, k.inAgents)
-	var f *fault.Error
-	needsAgent := errors.As(err, &f) && (f.Code == "key_encrypted" || f.Code == "key_not_in_agent")
+// named returns the key that a source holds or names.
+func (k *keyring) named(source *Source) (ssh.Signer, error) {
+	s, err := source.signer(k.inAgents)
+	needsAgent := err != nil && source.Fingerprint() != ""
 	if !needsAgent || k.configured {
 		return s, err
 	}
-	st, statErr := os.Stat(path)
-	if statErr != nil || !st.Mode().IsRegular() { // a pipe can be read only once
-		return s, err
-	}
 	k.addConfigured()
-	return namedKey(path, k.inAgents)
+	return source.signer(k.inAgents)
 }
 
 // usable returns each key that can sign once.
@@ -140,7 +136,7 @@ func (k *keyring) usable() ([]candidate, error) {
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
-		s, err := namedKey(path, k.inAgents)
+		s, err := NewSource("", path).signer(k.inAgents)
 		switch {
 		case err == nil:
 			found = append(found, candidate{s, path})

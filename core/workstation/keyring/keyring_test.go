@@ -62,6 +62,10 @@ func (h *keyHome) serveAgent(t *testing.T) string {
 	if err := keys.Add(agent.AddedKey{PrivateKey: h.key}); err != nil {
 		t.Fatal(err)
 	}
+	return h.serve(t, keys)
+}
+
+func (h *keyHome) serve(t *testing.T, keys agent.Agent) string {
 	l, err := net.Listen("unix", h.dir+"/a")
 	if err != nil {
 		t.Fatal(err)

@@ -3,8 +3,8 @@ package keyring
 import (
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
+	"slices"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
@@ -12,37 +12,51 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// Login returns the key to log in with. In order of preference, that is the key in the file "named", the
-// key from the last login, or the only available key. done() closes the connections to ssh-agents. Hints
-// name "flag" as the way to choose a key.
+// Login is Source.Open for a key that the command needs only once.
 func Login(c *command.Call, flag, named string, known *operator.Plane) (s ssh.Signer, done func(), err error) {
-	if command.IsContent(named) { // flags never get here
-		return nil, nil, command.ContentError("FLEET_SIGN_KEY")
+	return NewSource(flag, named).Open(c, known)
+}
+
+// find returns a key with one of these fingerprints. It prefers the key of the last login.
+func (k *keyring) find(flag string, fingerprints []string, known *operator.Plane) (ssh.Signer, error) {
+	if known != nil && slices.Contains(fingerprints, known.Login().Key()) {
+		fingerprints = append([]string{known.Login().Key()}, fingerprints...)
+		k.files = append(k.files, known.Login().KeyFile())
 	}
-	if st, err := os.Stat(named); err == nil && st.Mode().IsRegular() {
-		if s, err := namedKey(named, nil); err == nil { // a key without a passphrase needs no ssh-agent
-			return s, func() {}, nil
+	for {
+		all, err := k.usable()
+		if err != nil {
+			return nil, err
+		}
+		for _, fingerprint := range fingerprints {
+			if s := withFingerprint(all, fingerprint); s != nil {
+				return s, nil
+			}
+		}
+		if k.configured {
+			return nil, k.notFound(flag, fingerprints)
+		}
+		k.addConfigured()
+	}
+}
+
+// notFound names the file that has the wanted key and cannot sign, or else the wanted key.
+func (k *keyring) notFound(flag string, fingerprints []string) error {
+	for i, file := range k.unusableFiles {
+		if slices.Contains(fingerprints, NewSource(flag, file).Fingerprint()) {
+			return fault.New(fault.Usage, "no_key", "the key cannot sign: %v", k.unusable[i]).WithHint("%s", fault.Of(k.unusable[i]).Hint)
 		}
 	}
-	keys := openKeyring(c)
-	if named != "" {
-		s, err = keys.named(named)
-	} else {
-		s, err = keys.choose(flag, known)
+	wanted := strings.Join(slices.Compact(slices.Sorted(slices.Values(fingerprints))), " or ")
+	f := fault.New(fault.Usage, "no_key", "fleet needs the key %s, which is neither in the ssh-agent nor a default file of ssh", wanted)
+	if k.agentErr != nil {
+		return f.WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or name the key's file with %s", k.agentErr, flag)
 	}
-	if interrupted := c.Context().Err(); interrupted != nil {
-		err = interrupted
-	}
-	if err != nil {
-		keys.close()
-		return nil, nil, err
-	}
-	return s, keys.close, nil
+	return f.WithHint("load it with ssh-add, or name its file with %s", flag)
 }
 
 // choose returns the key of the last login to the plane, or else the only key. The keys of the ssh configuration are
@@ -53,7 +67,7 @@ func (k *keyring) choose(flag string, known *operator.Plane) (ssh.Signer, error)
 		remembered = known.Login().Key()
 	}
 	if known != nil && known.Login().KeyFile() != "" {
-		s, err := k.named(known.Login().KeyFile())
+		s, err := k.named(NewSource(flag, known.Login().KeyFile()))
 		if errors.Is(err, fault.ErrReadInterrupted) {
 			return nil, err
 		}
@@ -112,37 +126,4 @@ func (k *keyring) noKey(flag string) error {
 		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or name a key file with %s", k.agentErr, flag)
 	}
 	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or name a key file with %s", flag)
-}
-
-// namedKey reads a private key. If the file contains a public key or an encrypted private key, namedKey
-// returns the matching key from the ssh-agent.
-func namedKey(path string, held []candidate) (ssh.Signer, error) {
-	b, err := textfile.ReadFile(path, MaxFile)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the key: %w", err)
-	}
-	inAgent := func(pub ssh.PublicKey) ssh.Signer {
-		if pub == nil {
-			return nil
-		}
-		return withFingerprint(held, ssh.FingerprintSHA256(pub))
-	}
-	s, err := fleetssh.ParsePrivateKey(b)
-	if err == nil {
-		return s, nil
-	}
-	var needs *ssh.PassphraseMissingError
-	if errors.As(err, &needs) {
-		if s := inAgent(needs.PublicKey); s != nil {
-			return s, nil
-		}
-		return nil, fault.New(fault.Failure, "key_encrypted", "%s is encrypted", path).WithHint("load this key into ssh-agent first: %s", fleetssh.AddCommand(runtime.GOOS, path))
-	}
-	if pub, _, _, _, perr := ssh.ParseAuthorizedKey(b); perr == nil {
-		if s := inAgent(pub); s != nil {
-			return s, nil
-		}
-		return nil, fault.New(fault.Failure, "key_not_in_agent", "the private key for %s is not in the ssh-agent", path)
-	}
-	return nil, fmt.Errorf("cannot read the key: %s: %w", path, err)
 }

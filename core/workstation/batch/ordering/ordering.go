@@ -46,7 +46,7 @@ func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client,
 	if err != nil {
 		return nil, err
 	}
-	key := &keyring.Key{Call: c, Plane: finder.Plane, File: signKey}
+	key := factory.SigningKey(c, finder.Plane, signKey)
 	batches := &batch.Client{Finder: finder, Key: key, Dirs: factory.Of(c).Dirs, DepotClient: factory.Of(c).DepotClient, Agents: linkedAgents{c, via}}
 	batches.WarnsOfKey = factory.Of(c).Identity.HasToken() || finder.Plane.Login().HasLimitedKey()
 	return &Client{Batches: batches, Call: c, via: via, key: key}, nil

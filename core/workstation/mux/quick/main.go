@@ -13,7 +13,7 @@ import (
 func Main(args []string, version string, widen func()) int {
 	askVersion := len(args) == 2 && args[1] == "version"
 	completes := len(args) > 1 && args[1] == "__complete" // shell completion must not hang on a stuck mux
-	if !askVersion && !completes {
+	if !askVersion && !completes && !hasJobSecret() {
 		exit, done, goOn := Try(args, widen)
 		if done {
 			return exit
@@ -44,4 +44,17 @@ func fail(what, hint string) (exit int) {
 		os.Stderr.WriteString("hint: " + hint + "\n")
 	}
 	return failure
+}
+
+// hasJobSecret reports whether the environment may contain a job's secret, or name a pipe with it. The mux must get neither.
+func hasJobSecret() bool {
+	if os.Getenv("FLEET_INVITE_FILE") != "" {
+		return true
+	}
+	key := os.Getenv("FLEET_SIGN_KEY")
+	if key == "" {
+		return false
+	}
+	st, err := os.Lstat(key)
+	return err != nil || !st.Mode().IsRegular()
 }

@@ -1,0 +1,184 @@
+package keyring
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Source is a flag or variable that names a key. It reads a file only once, so the file can be a pipe. It is safe for
+// concurrent use.
+type Source struct {
+	setting string                 // the flag or the variable, for messages
+	path    string                 // empty unless the value is a path
+	read    func() ([]byte, error) // nil unless the value is a path or a key
+	wanted  []string               // fingerprints; they count only if "read" is nil
+}
+
+// NewSource takes a path, a fingerprint or "". With "", it stands for a key among "invited", or else for the login key.
+func NewSource(setting, value string, invited ...string) *Source {
+	if value == "" {
+		return &Source{setting: setting, wanted: invited}
+	}
+	if fingerprint := strings.TrimSuffix(value, "="); wire.IsFingerprint(fingerprint) {
+		return &Source{setting: setting, wanted: []string{fingerprint}}
+	}
+	read := func() ([]byte, error) { return textfile.ReadFile(value, MaxFile) }
+	return &Source{setting: setting, path: value, read: sync.OnceValues(read)}
+}
+
+// InVariable returns the source for a variable that contains the private key itself.
+func InVariable(variable string, content func() ([]byte, error)) *Source {
+	return &Source{setting: variable, read: content}
+}
+
+// File returns the absolute path at which a later command finds the key, or "" if there is none.
+func (s *Source) File() string {
+	path, err := filepath.Abs(s.path)
+	if err != nil || strings.HasPrefix(path, "/dev/fd/") || path == "/dev/stdin" {
+		return ""
+	}
+	if st, err := os.Stat(s.path); err != nil || !st.Mode().IsRegular() {
+		return ""
+	}
+	return path
+}
+
+// Origin says where the key comes from.
+func (s *Source) Origin() string {
+	switch {
+	case s.path != "":
+		return s.setting + " (" + s.path + ")"
+	case s.read != nil:
+		return "the content of " + s.setting
+	}
+	return "the ssh-agent or a default file of ssh"
+}
+
+// Open returns the named key. Without a name, that is the key of the last login to "known", which can be nil, or else the
+// only key. done() closes the connections to ssh-agents.
+func (s *Source) Open(c *command.Call, known *operator.Plane) (key ssh.Signer, done func(), err error) {
+	if s.read != nil {
+		if key, err := s.signer(nil); err == nil { // a key without a passphrase needs no ssh-agent
+			return key, func() {}, nil
+		}
+	}
+	keys := openKeyring(c)
+	switch {
+	case s.read != nil:
+		key, err = keys.named(s)
+	case len(s.wanted) > 0:
+		key, err = keys.find(s.setting, s.wanted, known)
+	default:
+		key, err = keys.choose(s.setting, known)
+	}
+	if err = cmp.Or(c.Context().Err(), err); err != nil {
+		keys.close()
+		return nil, nil, err
+	}
+	return key, keys.close, nil
+}
+
+func (s *Source) namesKey() bool { return s.read != nil || len(s.wanted) > 0 }
+
+// Fingerprint returns the fingerprint of the named key, or "" if that is unknown. It asks no ssh-agent.
+func (s *Source) Fingerprint() string {
+	if len(s.wanted) == 1 {
+		return s.wanted[0]
+	}
+	if s.read == nil {
+		return ""
+	}
+	text, _ := s.read() // Open reports the error
+	public := publicKeyIn(text)
+	if public == nil {
+		return ""
+	}
+	return ssh.FingerprintSHA256(public)
+}
+
+// signer parses the private key. For a public key, an encrypted key or a security key, it returns the key in the ssh-agent.
+func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
+	text, err := s.read()
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the key: %w", err)
+	}
+	key, err := fleetssh.ParsePrivateKey(text)
+	if err == nil {
+		return key, nil
+	}
+	if key := withFingerprint(inAgents, s.Fingerprint()); key != nil {
+		return key, nil
+	}
+	if s.path == "" { // the parser's error can quote the content
+		return nil, fault.Usagef("%s does not contain a whole private key without a passphrase", s.setting).
+			WithHint("keep the line breaks of the key's file, or encode the file with base64")
+	}
+	load := "load this key into ssh-agent first: " + fleetssh.AddCommand(runtime.GOOS, s.path)
+	switch public := publicKeyIn(text); {
+	case errors.As(err, new(*ssh.PassphraseMissingError)):
+		return nil, fault.New(fault.Failure, "key_encrypted", "%s is encrypted", s.path).WithHint("%s", load)
+	case public != nil && !secret.IsIn(string(text)):
+		return nil, fault.New(fault.Failure, "key_not_in_agent", "the private key for %s is not in the ssh-agent", s.path)
+	case public != nil && strings.HasPrefix(public.Type(), "sk-"):
+		return nil, fault.New(fault.Failure, "key_not_in_agent", "the security key %s is not in the ssh-agent", s.path).WithHint("%s", load)
+	}
+	return nil, fmt.Errorf("cannot read the key: %s: %w", s.path, err)
+}
+
+// publicKeyIn returns the public key of a file with a public key, a certificate or a private key, or nil.
+func publicKeyIn(text []byte) ssh.PublicKey {
+	if public, _, _, _, err := ssh.ParseAuthorizedKey(text); err == nil {
+		return withoutCertificate(public)
+	}
+	if key, err := ssh.ParsePrivateKey(text); err == nil {
+		return key.PublicKey()
+	}
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return nil
+	}
+	var header struct { // see PROTOCOL.key of OpenSSH; this part is never encrypted
+		Cipher, KDF, KDFOptions string
+		Keys                    uint32
+		Public                  []byte
+		Private                 []byte `ssh:"rest"`
+	}
+	body, isOpenSSH := bytes.CutPrefix(block.Bytes, []byte("openssh-key-v1\x00"))
+	if !isOpenSSH || ssh.Unmarshal(body, &header) != nil {
+		return nil
+	}
+	public, _ := ssh.ParsePublicKey(header.Public) // nil if it is malformed
+	return withoutCertificate(public)
+}
+
+// NameRefused adds the key that was tried to a server's refusal. It returns other errors unchanged.
+func NameRefused(err error, tried ssh.PublicKey, invited []string) error {
+	if !slices.Contains([]string{wire.CodeUnauthorized, "depot_refused", "invitation_ended"}, fault.CodeOf(err)) {
+		return err
+	}
+	fingerprint := ssh.FingerprintSHA256(tried)
+	named := fault.Of(fmt.Errorf("%w (fleet tried the key %s)", err, fingerprint))
+	if len(invited) > 0 && !slices.Contains(invited, fingerprint) {
+		return named.WithHint("the invitation is for the key %s", strings.Join(invited, " or "))
+	}
+	return named
+}
