@@ -32,7 +32,13 @@ func printRemains(out *command.Text, remains team.Remains) {
 		if key.Depot {
 			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
 		}
+		if key.Token {
+			out.Printf("the token %s still works; if %[1]s has it, run: fleet token rm %s\n", key.Person, command.Quote(key.Person))
+			out.Printf("  otherwise: fleet team sync --keep %s\n", key.Fingerprint)
+		}
 		switch {
+		case key.Plane == key.Person && key.IsMember:
+			out.Printf("%s's key %s still logs in to the plane; run: fleet team rm %s\n", key.Person, key.Fingerprint, command.Quote(key.Person, "--key", key.Fingerprint))
 		case key.OnlyOwner:
 			out.Printf("%s's key %s still logs in to the plane, as its only owner; as root on the plane's host, run:\n", key.Person, key.Fingerprint)
 			out.Printf("  runuser -u fleet -- planed recover-owner --data /var/lib/fleet --owner %s --lock-others\n", command.Quote(key.Plane))

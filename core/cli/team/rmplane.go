@@ -45,10 +45,18 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *o
 	if len(r.locked) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
 		return r.endWithoutPerson(ctx, c, client, persons.Invitations)
 	}
-	for _, person := range persons.Persons {
-		if slices.Contains(person.Tokens, r.Name) && !slices.Contains(r.locked, person.Name) {
-			c.Notef("%s's token %s stays; if %[2]s has it, run: fleet token rm %[2]s", person.Name, r.Name)
-		}
+	return r.endJobToken(ctx, c, client, persons.Persons)
+}
+
+// endJobToken ends the token that a colleague has made for a job, and has named after it. A token with the name of a full
+// member may serve something else, so the remains only name it.
+func (r *removeOptions) endJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
+	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.locked, p.Name) && p.Role == wire.RoleLimited }
+	hasToken := func(p wire.Person) bool {
+		return !slices.Contains(r.locked, p.Name) && slices.Contains(p.Tokens, r.Name)
+	}
+	if slices.ContainsFunc(persons, isLockedJob) && slices.ContainsFunc(persons, hasToken) {
+		return endToken(ctx, c, client, r.Name)
 	}
 	return nil
 }

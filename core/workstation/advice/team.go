@@ -131,6 +131,10 @@ func (f *Facts) removals() (items []Item) {
 				remedy.Fix("to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
 					By(f.Caller.member()).Destroying("the SSH access of all removed keys to that account"), keep)) // --keep is not harmless after a theft
 		}
+		if key.Token {
+			end := remedy.Remove("", "token", "rm", word(key.Person)).By(f.Caller.owner()).Destroying("the access of every job that uses the token")
+			items = append(items, item("removed_login", key.Person+" has left the team, but the token with that name works", end, keep))
+		}
 		if key.Plane != "" {
 			items = append(items, item("removed_login", key.Plane+" can log in with a removed key", f.lock(key)))
 		}
@@ -205,6 +209,9 @@ func (f *Facts) AwayWithRemovedKey() (ids []string) {
 }
 
 func (f *Facts) lock(key team.FormerKey) remedy.Step {
+	if key.IsMember && key.Plane == key.Person {
+		return remedy.Fix("to finish the removal", "team", "rm", word(key.Person), "--key", key.Fingerprint).By(f.Caller.admin())
+	}
 	if key.OnlyOwner {
 		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: atPlane, Destroys: "the access of all other keys and people to the plane",
 			Command: asPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}

@@ -29,6 +29,10 @@ type FormerKey struct {
 	Plane string `json:"plane,omitempty"`
 	// OnlyOwner is true if that person is the only owner who is not locked, so that nobody can lock them.
 	OnlyOwner bool `json:"only_owner,omitempty"`
+	// IsMember is true if the key's owner is still in the team, and must not be locked out.
+	IsMember bool `json:"-"`
+	// Token is true if a token with the name of the removed member still works.
+	Token bool `json:"token,omitempty"`
 	// Depot is true if the built-in depot does not confirm the removal. ReportedRemains does not ask it.
 	Depot bool `json:"depot,omitempty"`
 	// Logins has the machines whose authorized_keys has the key.
@@ -99,11 +103,19 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		r.NotInTeam = slices.DeleteFunc(r.NotInTeam, func(m wire.MachinePlace) bool { return slices.Contains(r.Revived, m.ID) })
 	}
 	var persons wire.Persons
+	var tokens wire.Tokens
 	if len(v.List.Former) > 0 {
 		persons, _ = client.Persons(ctx) // a token may not list people
 	}
+	if slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return len(p.Tokens) > 0 }) {
+		if tokens, err = client.Tokens(ctx); err != nil {
+			return r, err
+		}
+	}
 	for _, former := range v.List.Former {
 		key := where(former)
+		key.IsMember = v.List.Member(former.Name) != nil
+		key.Token = !key.IsMember && keepsToken(v, former, tokens.Tokens, time.Now())
 		for _, person := range persons.Persons {
 			comesFromIt := func(k wire.PersonKey) bool { return GoesWith(v, k, former.Fingerprint) }
 			if !person.Locked && slices.ContainsFunc(person.Keys, comesFromIt) {
@@ -111,11 +123,21 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 				key.OnlyOwner = isOnlyOwner(person, persons.Persons)
 			}
 		}
-		if len(key.Still)+len(key.Maybe)+len(key.Logins) > 0 || key.Plane != "" {
+		if len(key.Still)+len(key.Maybe)+len(key.Logins) > 0 || key.Plane != "" || key.Token {
 			r.FormerKeys = append(r.FormerKeys, key)
 		}
 	}
 	return r, nil
+}
+
+// keepsToken reports whether a token that is named after a removed member dates from before the removal, and still works.
+func keepsToken(v *teamdir.View, former teamlist.Former, tokens []wire.Token, now time.Time) bool {
+	if slices.Contains(v.List.Kept, former.Fingerprint) {
+		return false
+	}
+	return slices.ContainsFunc(tokens, func(t wire.Token) bool {
+		return t.Name == former.Name && t.CreatedAt.Before(former.At) && now.Before(t.ExpiresAt.Time)
+	})
 }
 
 // CanRemain reports whether a team can have a removal that is not done. v can be nil.
