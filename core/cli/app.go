@@ -78,7 +78,7 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 		install.Commands(b),
 		machine.Commands(via),
 		order.Commands(via),
-		people.Commands(team.Reopen(b)),
+		people.Commands(team.Reopen(b), team.FinishReplacement(b)),
 		rotate.Commands(),
 		[]*command.Command{
 			artifact.Command(b),

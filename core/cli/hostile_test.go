@@ -72,7 +72,8 @@ var hostileLines = map[string]string{
 	"person key rm": "person key rm mo SHA256:" + strings.Repeat("A", 43),
 
 	"team status": "team status", "team sync": "team sync --sign-key $PRIVATE", "team rm": "team rm ira --sign-key $PRIVATE",
-	"team add-key": "team add-key $KEY --sign-key $PRIVATE", "team upgrade": "team upgrade --sign-key $PRIVATE",
+	"team replace-key": "team replace-key $PRIVATE",
+	"team add-key":     "team add-key $KEY --sign-key $PRIVATE", "team upgrade": "team upgrade --sign-key $PRIVATE",
 	"team add": "team add ira --admin --invite $OUT --sign-key $PRIVATE",
 	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
 	// this computer. They print through the same types as the other commands.

@@ -5,9 +5,9 @@ package people
 import "fleet.example/fleet/core/command"
 
 // Commands returns the commands of this package.
-func Commands(reopen Reopen) []*command.Command {
+func Commands(reopen Reopen, finish FinishReplacement) []*command.Command {
 	return []*command.Command{
-		loginCommand(reopen),
+		loginCommand(reopen, finish),
 		logoutCommand(),
 		personCommand(),
 		tokenCommand(),

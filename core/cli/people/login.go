@@ -40,7 +40,10 @@ type Login struct {
 // Reopen logs in with the invitation of a restored server, and brings that server up to date. It prints only notes.
 type Reopen func(context.Context, *command.Call, *Login) (*wire.Whoami, error)
 
-func loginCommand(reopen Reopen) *command.Command {
+// FinishReplacement removes the old key after a login with the invitation of fleet team replace-key. It prints only notes.
+type FinishReplacement func(ctx context.Context, c *command.Call, old string) error
+
+func loginCommand(reopen Reopen, finish FinishReplacement) *command.Command {
 	opts := new(Login)
 	return &command.Command{
 		Name:    "login",
@@ -79,11 +82,11 @@ The login session ends after 12 hours.`,
 			command.String(&opts.Risks, "accept-risk", "", "open a restored server despite the `RISKS` that fleet has named"),
 		),
 		Light: true,
-		Run:   func(ctx context.Context, c *command.Call) error { return opts.run(ctx, c, reopen) },
+		Run:   func(ctx context.Context, c *command.Call) error { return opts.run(ctx, c, reopen, finish) },
 	}
 }
 
-func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen) error {
+func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen, finish FinishReplacement) error {
 	invite, err := opts.Invitation(c)
 	if err != nil {
 		return err
@@ -93,6 +96,9 @@ func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen) erro
 	}
 	if opts.Risks != "" {
 		return fault.Usagef("--accept-risk needs the invitation of planed setup --restore")
+	}
+	if hasBegunReplacement(c, invite) {
+		return finish(ctx, c, invite.Replaces)
 	}
 	var invitedTo *teamdir.Accepted
 	if invite.Directory != nil {
@@ -116,10 +122,11 @@ func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen) erro
 	} else if invite.Servers != nil || opts.newTeam != "" {
 		err = opts.prepareComputer(ctx, c, url, invite.Servers)
 	}
-	if err != nil || !c.WantsJSON() {
+	if err := c.Show(me, err, nil); err != nil || invite.Replaces == "" {
 		return err
 	}
-	return c.Print(me)
+	factory.Of(c).SelectPlane(url)
+	return finish(ctx, c, invite.Replaces)
 }
 
 func (opts *Login) runRestored(ctx context.Context, c *command.Call, reopen Reopen) error {

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/factory"
@@ -91,6 +92,9 @@ func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, ac
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()
 		}
 	})
+	if err == nil && opts.invite.Replaces != "" {
+		err = p.Login().BeginReplacement(opts.invite.Replaces, p.Login().Key())
+	}
 	if err == nil {
 		s := factory.TeamSession(c, p, opts.KeyFile)
 		s.LastRead.Store(accepted)
@@ -103,4 +107,18 @@ func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, ac
 		c.Stdout.Printf("joined the team; fleet ls shows its machines\n")
 	}
 	return nil
+}
+
+// hasBegunReplacement reports whether an interrupted login has used the invitation, and has yet to remove the old key.
+func hasBegunReplacement(c *command.Call, invite invitation.Invitation) bool {
+	if invite.Replaces == "" {
+		return false
+	}
+	f := factory.Of(c)
+	p, err := f.Plane()
+	if err != nil || p.Login().KeyReplacedBy(p.Login().Key()) != invite.Replaces {
+		return false
+	}
+	hasTeamKey := f.Dirs.TeamKeyAdvice(p.Team()) == ""
+	return hasTeamKey
 }

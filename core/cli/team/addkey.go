@@ -48,53 +48,62 @@ The exit code is that of fleet team sync.`,
 }
 
 func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	keys, err := keyring.ReadKeyFile(c, "FILE", opts.file)
+	key, err := readOneKey(c, opts.file)
 	if err != nil {
 		return err
-	}
-	if len(keys) != 1 || keys[0].Kind() != wire.SignerFull {
-		return fault.Usagef("%s must contain one public key without options", opts.file)
 	}
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	if err := opts.checkInvite(p.Team()); err != nil {
+	if err := checkDepotInvite(p.Team(), opts.invite); err != nil {
 		return err
 	}
-	if err := addKeyAtPlane(ctx, c, keys[0]); err != nil {
+	if err := addKeyAtPlane(ctx, c, key); err != nil {
 		return err
 	}
-	if err := team.AddOwnKey(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey), keys[0]); err != nil {
+	if err := team.AddOwnKey(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey), key); err != nil {
 		return err
 	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
-	if err := opts.inviteComputer(ctx, c, p, keys); err != nil {
+	if err := opts.inviteComputer(ctx, c, p, key); err != nil {
 		return err
 	}
 	if !c.WantsJSON() {
-		if holder, _ := p.Team().Holder(keys[0].Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
+		if holder, _ := p.Team().Holder(key.Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
 			c.Notef("An added key signs no list of members. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
 		}
 	}
 	return syncErr
 }
 
-func (opts *addKeyOptions) checkInvite(v *teamdir.View) error {
+func readOneKey(c *command.Call, file string) (wire.Signer, error) {
+	keys, err := keyring.ReadKeyFile(c, "FILE", file)
+	if err != nil {
+		return wire.Signer{}, err
+	}
+	if len(keys) != 1 || keys[0].Kind() != wire.SignerFull {
+		return wire.Signer{}, fault.Usagef("%s must contain one public key without options", file)
+	}
+	return keys[0], nil
+}
+
+// checkDepotInvite checks the value of --invite for a member's further computer.
+func checkDepotInvite(v *teamdir.View, path string) error {
 	switch {
-	case opts.invite == "":
+	case path == "":
 		return nil
 	case !v.Mode().InDepot():
 		return fault.Usagef("--invite needs a team whose directory the depot keeps").WithSteps(remedy.Fix("omit it, and check the directory out on the new computer"))
 	}
-	return checkInvitePath(opts.invite)
+	return checkInvitePath(path)
 }
 
 // inviteComputer writes the invitation, if there is one, and says what the new computer runs.
-func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) error {
+func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, p *operator.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invite != "":
-		file := &invitationFile{path: opts.invite, member: v.SignerName(keys[0].Fingerprint), keys: keys, signKey: opts.sync.OrOrder.SignKey}
+		file := &invitationFile{path: opts.invite, member: v.SignerName(key.Fingerprint), keys: []wire.Signer{key}, signKey: opts.sync.OrOrder.SignKey}
 		if err := file.write(ctx, c, p, secret.Text{}); err != nil {
 			return err
 		}

@@ -21,6 +21,7 @@ type invitationFile struct {
 	path, member string
 	keys         []wire.Signer // or none, for all keys of the member
 	signKey      string
+	replaces     string // see invitation.Invitation
 	content      invitation.Invitation
 }
 
@@ -64,6 +65,7 @@ func (f *invitationFile) write(ctx context.Context, c *command.Call, p *operator
 		return err
 	}
 	f.content.Secret = atPlane
+	f.content.Replaces = f.replaces
 	f.content.TeamPin = p.Team().Chain.Pin
 	return people.WriteInvitation(c, f.path, f.content)
 }

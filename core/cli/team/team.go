@@ -19,7 +19,7 @@ An administrator signs the list of members, and fleet team sync makes the machin
 follow that list.`,
 		Replaceable: true,
 		Sub: []*command.Command{
-			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), removeCommand(b),
+			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), replaceKeyCommand(b), removeCommand(b),
 			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowCommand(), forgetCommand(),
 			backupCommand(), recoverCommand(),
 		},

@@ -17,6 +17,7 @@
 //   - `planes/ID/retired-sessions`: tokens of earlier login sessions that `fleet logout` must end (secret).
 //   - `planes/ID/disputed-names.json`: names that mean different machines in a link and at the plane.
 //   - `planes/ID/login-key`: path of the key file of the last login.
+//   - `planes/ID/replaced-key`: the old and the new key of an unfinished `fleet team replace-key`.
 //   - `planes/ID/urls.json`: URLs of the plane that the person named or signed.
 //   - `planes/ID/links.json`: SSH destinations of machines.
 //   - `planes/ID/admissions/`: the secrets that open the order address of a machine that was admitted in advance, until

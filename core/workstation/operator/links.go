@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/naming"
 )
@@ -242,4 +243,24 @@ func (l Link) UninstallAtHost() []string {
 func (s Links) Has(machine string) bool {
 	_, found, _ := s.Find(machine, true) // the caller that needs the link reports the error
 	return found
+}
+
+// AddIdentity adds a key file to each link that names its keys with -i.
+func (s Links) AddIdentity(ctx context.Context, file string) error {
+	return s.updateLinks(ctx, func(links map[string]Link) {
+		for id, l := range links {
+			l.SSHArgs = WithIdentity(l.SSHArgs, file)
+			links[id] = l
+		}
+	})
+}
+
+// WithIdentity adds a key file to ssh flags that have -i. Without -i, the person's ssh configuration chooses the key.
+func WithIdentity(args []string, file string) []string {
+	flags, err := sshconfig.FlagsOf(args)
+	if err != nil || len(flags.Identities) == 0 || slices.Contains(flags.Identities, file) {
+		return args
+	}
+	flags.Identities = append([]string{file}, flags.Identities...)
+	return flags.Args()
 }

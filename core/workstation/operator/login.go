@@ -113,3 +113,24 @@ func (s Login) SessionSeemsOver() bool {
 	at, err := time.Parse(time.RFC3339Nano, s.plane.rec.Expires)
 	return err == nil && time.Now().After(at)
 }
+
+// replacedKeyFile has the fingerprints of the old key and of the new key, while a replacement is not finished.
+const replacedKeyFile = "replaced-key"
+
+// KeyReplacedBy returns the old key of an unfinished replacement by this key, or "". Both are fingerprints.
+func (s Login) KeyReplacedBy(next string) string {
+	text, _ := durable.ReadPrivate(s.plane.file(replacedKeyFile), 4096) // without the file, the person names the old key
+	old, found := strings.CutSuffix(string(text), " "+next+"\n")
+	if !found {
+		return ""
+	}
+	return old
+}
+
+// BeginReplacement remembers the old key, because the login with the new key forgets it.
+func (s Login) BeginReplacement(old, next string) error {
+	return durable.WriteFile(s.plane.file(replacedKeyFile), []byte(old+" "+next+"\n"), 0o600)
+}
+
+// EndReplacement removes the record of BeginReplacement.
+func (s Login) EndReplacement() error { return durable.Remove(s.plane.file(replacedKeyFile)) }

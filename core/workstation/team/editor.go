@@ -183,7 +183,10 @@ func listFault(err error) error {
 		return fault.New(fault.Refused, "team_invalid", "%w", err)
 	case errors.Is(err, teamdir.ErrOwnKey):
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", err).
-			WithSteps(remedy.Fix("ask another administrator, or sign with another key of yours: --sign-key FILE"))
+			WithSteps(
+				remedy.Fix("ask another administrator, or sign with another key of yours: --sign-key FILE"),
+				remedy.Fix("to replace your key", "team", "replace-key", "FILE").WithPlaceholder(),
+			)
 	}
 	return err
 }

@@ -1,0 +1,190 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+type replaceKeyOptions struct {
+	file, old, invite string
+	yes               bool
+}
+
+func replaceKeyCommand(b env.Build) *command.Command {
+	opts := new(replaceKeyOptions)
+	return &command.Command{
+		Name:    "replace-key",
+		Args:    "FILE",
+		Summary: "replace an SSH key everywhere, as an administrator",
+		Help: `FILE is your new key. fleet adds it to the team, logs in with it, signs your good versions of
+releases again, and removes the old key from the plane, the depot and all machines. After an
+interruption, run the same command again. For a stolen key, use fleet team rm --distrust.
+
+With --invite, FILE is the public key of your new computer. The login there removes the old key.
+With --old and --invite, you replace a colleague's key at once, and become the author of its
+good versions.
+
+fleet changes nothing while a version of the old key is rolling out. It names the old key's
+other waiting orders first, and cancels them. The exit code is that of fleet team rm.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.file},
+		Flags: command.Flags{
+			command.String(&opts.invite, "invite", "", "write an invitation for the new key to the new private `FILE`"),
+			command.String(&opts.old, "old", "", "replace the key with this `FINGERPRINT` (default: your login key)"),
+			command.Bool(&opts.yes, "yes", "do not ask before the change"),
+			command.JSONErrorsFlag(),
+		},
+		Run: func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
+	}
+}
+
+func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *command.Call) error {
+	r, err := opts.plan(c)
+	if err != nil {
+		return err
+	}
+	r.build = b
+	if r.Old == r.New.Fingerprint {
+		c.Notef("%s is your key already, so nothing was changed", r.Old)
+		return nil
+	}
+	if err := r.check(ctx); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+	c.Notef("replacing %s's key %s with %s", r.Member, r.Old, r.New.Fingerprint)
+	if opts.invite != "" && opts.old == "" {
+		c.Notef("The new key takes your place. For a colleague's key, add --old FINGERPRINT.")
+	}
+	if err := c.Agree(ctx, opts.yes, "Go on (yes/no)? "); err != nil {
+		return err
+	}
+	return unfinished(opts.replace(ctx, r), c.Again())
+}
+
+// plan finds the two keys, and checks the command line against the team's list.
+func (opts *replaceKeyOptions) plan(c *command.Call) (*keyReplacement, error) {
+	p, err := teamcall.Plane(c)
+	if err != nil {
+		return nil, err
+	}
+	v := p.Team()
+	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invite)); err != nil {
+		return nil, err
+	}
+	if factory.Of(c).Identity.HasToken() || p.Login().Key() == "" {
+		return nil, fault.Usagef("fleet team replace-key needs your login, and no token").WithSteps(remedy.Fix("", "login"))
+	}
+	r := &keyReplacement{call: c, plane: p}
+	if r.New, err = opts.newKey(c); err != nil {
+		return nil, err
+	}
+	r.Old = cmp.Or(strings.TrimSuffix(opts.old, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().Key())
+	if r.Old == r.New.Fingerprint && r.Old == p.Login().Key() {
+		return r, nil
+	}
+	if r.Replacement, err = team.PlanReplacement(v, r.Old, r.New); err != nil {
+		return nil, err
+	}
+	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.NewInviteFile(r.Member)).WithPlaceholder()
+	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().Key()); !own.Admin {
+		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can take a key out of the list").WithSteps(byAdmin.By("an administrator"))
+	}
+	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
+		return nil, fault.Usagef("the old key belongs to %s, who needs an invitation", r.Member).WithSteps(byAdmin)
+	}
+	return r, nil
+}
+
+// newKey reads FILE. A key that this computer will use must prove that it can sign.
+func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
+	if opts.invite != "" {
+		return readOneKey(c, opts.file)
+	}
+	key, done, err := keyring.Login(c, "FILE", opts.file, nil)
+	if err != nil {
+		return wire.Signer{}, fault.Of(err).AddSteps(remedy.Fix("name the private key; for the public key of another computer, add --invite FILE"))
+	}
+	defer done()
+	if keyring.NeedsTouch(key) {
+		c.Notef("touch your new security key")
+	}
+	_, err = artifact.Sign([]byte("fleet team replace-key\n"), key, wire.NamespaceLogin)
+	return signerfile.Of(key.PublicKey()), err
+}
+
+func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) error {
+	if err := r.addNewKey(ctx); err != nil {
+		return err
+	}
+	switch {
+	case opts.invite == "":
+		if err := r.switchLogin(ctx, opts.file); err != nil {
+			return err
+		}
+		return r.retireOldKey(ctx)
+	case r.Old == r.plane.Login().Key(): // a key cannot remove itself, so the new computer does that
+		return r.invite(ctx, opts.invite, r.Old)
+	}
+	retireErr := r.retireOldKey(ctx)
+	if retireErr != nil && !onlyWaits(retireErr) {
+		return retireErr
+	}
+	return cmp.Or(r.invite(ctx, opts.invite, ""), retireErr)
+}
+
+// FinishReplacement returns the part of fleet login that removes the key which the invitation replaces.
+func FinishReplacement(b env.Build) people.FinishReplacement {
+	return func(ctx context.Context, c *command.Call, old string) error {
+		factory.Of(c).FetchTeam()
+		p, err := teamcall.Plane(c)
+		if err != nil {
+			return err
+		}
+		login := p.Login()
+		next, _ := teamlist.FindKey(p.Team().List.Keys(), login.Key())
+		if !next.Admin {
+			return fault.New(fault.Refused, "not_an_admin", "you are logged in, but only an administrator can remove your old key %s", old)
+		}
+		r := &keyReplacement{build: b, call: c, plane: p}
+		r.Replacement, err = team.PlanReplacement(p.Team(), old, next.Signer)
+		if err == nil {
+			err = r.check(ctx)
+		}
+		if err == nil {
+			err = r.retireOldKey(ctx)
+		}
+		return unfinished(err, command.Quote("fleet", "team", "replace-key", cmp.Or(login.KeyFile(), login.Key())))
+	}
+}
+
+// unfinished adds the command that goes on after a failure.
+func unfinished(err error, again string) error {
+	if err == nil || onlyWaits(err) {
+		return err
+	}
+	return fault.Of(fmt.Errorf("the replacement is not complete, so keep both keys: %w", err)).AddSteps(remedy.Fix("to go on").WithLine(again))
+}
+
+// onlyWaits reports whether a step has done its work, and waits for machines that are away.
+func onlyWaits(err error) bool {
+	exit, is := errors.AsType[*command.Exit](err)
+	return is && exit.Status == fault.NotYet
+}

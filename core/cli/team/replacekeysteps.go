@@ -1,0 +1,244 @@
+package team
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// keyReplacement has the steps of fleet team replace-key. Each signs with the key of the present login, and can be repeated.
+type keyReplacement struct {
+	team.Replacement
+	build env.Build
+	call  *command.Call
+	plane *operator.Plane
+}
+
+// session prints only warnings, because the notes about a removal do not fit a member who stays.
+func (r *keyReplacement) session() team.Session {
+	s := factory.TeamSession(r.call, r.plane, "")
+	s.Quiet = true
+	return s
+}
+
+// check asks the plane and the depot for everything that could stop a later step. It names the work that will be lost.
+func (r *keyReplacement) check(ctx context.Context) error {
+	client, err := ordering.Open(r.call, reach.OverLinks(), "")
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if err := factory.Of(r.call).ExchangeError(); err != nil {
+		return err
+	}
+	if err := r.CheckPlane(ctx, r.session(), client.Client); err != nil {
+		return err
+	}
+	work, err := r.findWork(ctx, client)
+	if err != nil {
+		return err
+	}
+	for _, v := range work.versions {
+		runsIt := func(o wire.OrderRecord) bool { return o.Release != nil && *o.Release == v.Version }
+		switch {
+		case v.Good:
+		case len(v.Waiting) > 0, slices.ContainsFunc(work.running, runsIt):
+			return fault.New(fault.NotYet, wire.CodeConflict, "%s is rolling out, and would stop with the old key", v.Version).
+				WithSteps(remedy.Look("wait until it is good, or cancel it; to see what it waits for", "release", "ls", v.Version.Name))
+		default:
+			r.call.Notef("fleet: warning: %s is not good, so it ends with the old key", v.Version)
+		}
+	}
+	var lost []string
+	for _, o := range work.waiting {
+		lost = append(lost, view.OrderName(o))
+	}
+	if len(lost) > 0 {
+		r.call.Notef("fleet: warning: these waiting orders end with the old key: %s", view.Names(lost))
+	}
+	return nil
+}
+
+// findWork returns the old key's work. Its waiting orders omit releases, which are signed again, and the team's lists, which
+// bring the new key to the machines that are away.
+func (r *keyReplacement) findWork(ctx context.Context, client *ordering.Client) (work leftWork, err error) {
+	keys := []string{r.Old}
+	err = errors.Join(work.findOrders(ctx, client, keys, nil), work.findVersions(ctx, client, keys))
+	work.waiting = slices.DeleteFunc(work.waiting, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
+	return work, err
+}
+
+// addNewKey gives the new key to the depot, the plane and the machines.
+func (r *keyReplacement) addNewKey(ctx context.Context) error {
+	if r.plane.Login().KeyReplacedBy(r.plane.Login().Key()) == r.Old { // an earlier run has got past this step
+		return nil
+	}
+	f := factory.Of(r.call)
+	_, client, err := f.Connect()
+	if err != nil {
+		return err
+	}
+	if err := r.AddNewKey(ctx, r.session()); err != nil {
+		return err
+	}
+	if err := f.Store(ctx, r.plane); err != nil {
+		return err
+	}
+	if _, err := team.GiveAccess(ctx, r.session(), client, r.Member); err != nil {
+		return err
+	}
+	return r.sync(ctx, new(syncOptions))
+}
+
+// sync gives all machines the list. It shows their results only after a failure, or if it must ask for touches.
+func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
+	var output lockedBuffer
+	quiet := *r.call
+	quiet.JSON = false
+	if !strings.HasPrefix(r.plane.Login().PublicKey(), "sk-") {
+		quiet.Stderr = r.call.Stderr.Through(&output)
+	}
+	quiet.Stdout = quiet.Stderr
+	e, err := env.New(r.build, &quiet)
+	if err != nil {
+		return err
+	}
+	r.call.Notef("giving the machines list %d", r.plane.Team().List.Number)
+	err = opts.RunOnAll(ctx, e, r.plane)
+	e.Close()
+	if err == nil || onlyWaits(err) {
+		return nil
+	}
+	output.text.WriteTo(r.call.Stderr.Raw()) // it is escaped already
+	if exit, is := errors.AsType[*command.Exit](err); is {
+		return fault.New(exit.Status, fault.CodeFailure, "not all machines have taken the list")
+	}
+	return err
+}
+
+// lockedBuffer collects the output of several goroutines.
+type lockedBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (b *lockedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+// switchLogin makes this computer use the new key, for the plane and for its links.
+func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error) {
+	f := factory.Of(r.call)
+	if err := r.plane.Login().BeginReplacement(r.Old, r.New.Fingerprint); err != nil {
+		return err
+	}
+	login := people.Login{KeyFile: key}
+	if _, err := login.LogIn(ctx, r.call, r.plane.URL()); err != nil {
+		return err
+	}
+	if r.plane, err = f.Plane(); err != nil {
+		return err
+	}
+	file := r.plane.Login().KeyFile()
+	if file == "" {
+		return nil
+	}
+	addKey := func(choice *operator.TeamChoice) { choice.SSHArgs = operator.WithIdentity(choice.SSHArgs, file) }
+	if err := f.ChooseTeam(r.plane, r.plane.Team(), addKey); err != nil {
+		return err
+	}
+	return r.plane.Links().AddIdentity(ctx, file)
+}
+
+func (r *keyReplacement) invite(ctx context.Context, path, replaces string) error {
+	file := &invitationFile{path: path, member: r.Member, keys: []wire.Signer{r.New}, replaces: replaces}
+	if err := file.write(ctx, r.call, r.plane, secret.Text{}); err != nil {
+		return err
+	}
+	file.explain(r.call)
+	if replaces != "" {
+		r.call.Notef("That login removes the old key. Until then, both keys work.")
+	}
+	return nil
+}
+
+// retireOldKey removes the old key everywhere. The releases come first, so that none is ever held.
+func (r *keyReplacement) retireOldKey(ctx context.Context) error {
+	c := r.call
+	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
+	if !r.plane.Team().List.IsFormer(r.Old) { // a key that was removed otherwise may be stolen, so its work is not kept
+		releasing.RecordVerdicts(ctx, c, "", r.Old)
+		if _, err := removal.keepVersions(ctx, c, []string{r.Old}); err != nil {
+			return err
+		}
+	}
+	if err := r.cancelOrders(ctx); err != nil {
+		return err
+	}
+	if err := r.removeFromList(ctx, removal.Removal); err != nil {
+		return err
+	}
+	if err := removal.removeAtPlane(ctx, c, r.plane); err != nil {
+		return err
+	}
+	if err := r.sync(ctx, &removal.Sync); err != nil {
+		return err
+	}
+	remains, err := removal.awaitRemains(ctx, c, r.plane)
+	if err != nil {
+		return err
+	}
+	if err := r.plane.Login().EndReplacement(); err != nil {
+		return err
+	}
+	c.Notef("%sThe team knows %s by the new key. On jump hosts and other servers, replace the key yourself.", commitFirst(r.plane.Team()), r.Member)
+	printRemains(c.Stderr, remains)
+	if remains.Open() {
+		return &command.Exit{Status: fault.NotYet}
+	}
+	return nil
+}
+
+func (r *keyReplacement) cancelOrders(ctx context.Context) error {
+	client, err := ordering.Open(r.call, reach.OverLinks(), "")
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	work, err := r.findWork(ctx, client)
+	if err != nil {
+		return err
+	}
+	return work.cancelWaiting(ctx, client)
+}
+
+// removeFromList also adds this computer again, because its entry may have ended with the old key.
+func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Removal) error {
+	if err := removal.RemoveFromList(ctx, r.session(), nil); err != nil {
+		return err
+	}
+	if err := team.AddComputer(ctx, r.session()); err != nil {
+		return err
+	}
+	return factory.Of(r.call).Store(ctx, r.plane)
+}

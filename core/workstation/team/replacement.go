@@ -1,0 +1,128 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// Replacement exchanges a full member's key in the list for a new key. It takes two lists: the first adds the new key, and the
+// second removes the old key. The member has a working key at every moment, so each step can be interrupted and repeated.
+type Replacement struct {
+	Member string
+	Old    string // a fingerprint
+	New    wire.Signer
+}
+
+// PlanReplacement checks what the team's list requires of a replacement. The old key may be removed already.
+func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement, error) {
+	r := Replacement{Old: old, New: next}
+	member, key := v.Holder(old)
+	holder, nextKey := v.Holder(next.Fingerprint)
+	if holder != nil && len((&Removal{Name: holder.Name, Fingerprint: old}).FormerKeys(v)) > 0 && !nextKey.Limited {
+		r.Member = holder.Name
+		return r, nil
+	}
+	switch {
+	case member == nil:
+		return r, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no key %s", old).WithSteps(remedy.Look("to list the keys", "team", "status"))
+	case old == next.Fingerprint:
+		return r, fault.Usagef("the new key is the old key %s", old)
+	case key.Limited, key.AddedWith != "": // the new key would get more rights
+		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s is limited, or comes from fleet team add-key", old).
+			WithSteps(removeKeyStep("add the new key in the same way, and then", member.Name, old))
+	case holder != nil && holder.Name != member.Name:
+		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", next.Fingerprint, holder.Name)
+	case v.List.IsFormer(next.Fingerprint):
+		return r, fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", next.Fingerprint)
+	}
+	for _, added := range member.Keys {
+		if added.AddedWith == old && added.Fingerprint != next.Fingerprint {
+			return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s was added with the old key, and would end with it", added.Fingerprint).
+				WithSteps(
+					remedy.Fix("to keep it", "team", "add", member.Name, "--key", "FILE").WithPlaceholder(),
+					removeKeyStep("to give it up", member.Name, added.Fingerprint),
+				)
+		}
+	}
+	r.Member = member.Name
+	return r, nil
+}
+
+func removeKeyStep(text, member, fingerprint string) remedy.Step {
+	return remedy.Remove(text, "team", "rm", member, "--key", fingerprint, "--keep-releases").AsAdmin().Destroying("that key's access")
+}
+
+// CheckPlane returns an error unless the plane will let the caller add the new key and remove the old key.
+func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planeclient.Client) error {
+	direct, err := takesAccess(ctx, client)
+	if err != nil {
+		return err
+	}
+	if !direct {
+		return tooold.Plane("to replace a key")
+	}
+	persons, err := client.Persons(ctx)
+	if err != nil {
+		return err
+	}
+	grant, err := planGrant(s, r.Member, persons.Persons, false)
+	if err != nil {
+		return err
+	}
+	for _, person := range persons.Persons {
+		if person.Name != grant.Person && hasKey(person, r.New.Fingerprint) {
+			return fault.New(fault.Refused, wire.CodeConflict, "the new key logs in to the plane as %s", person.Name)
+		}
+		if person.Name != s.Plane.Login().Person() {
+			continue
+		}
+		if err := checkMayChangeKeys(person, s.Plane.Login().Key(), r.New.Fingerprint); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkMayChangeKeys returns an error unless the plane accepts the caller's changes with each of these keys (R8).
+func checkMayChangeKeys(caller wire.Person, signers ...string) error {
+	if caller.Role != wire.RoleOwner {
+		return fault.New(fault.Refused, wire.CodeForbidden, "only an owner of the plane can replace a key").
+			WithSteps(remedy.Fix("", "person", "role", caller.Name, wire.RoleOwner).By("an owner"))
+	}
+	for _, key := range caller.Keys {
+		isYoung := key.VouchesAt != nil && time.Now().Before(key.VouchesAt.Time)
+		if isYoung && slices.Contains(signers, key.Fingerprint) {
+			return fault.New(fault.NotYet, wire.CodeConflict, "the key %s is new at the plane, and can remove no key before %s", key.Fingerprint, key.VouchesAt.Shown())
+		}
+	}
+	return nil
+}
+
+// AddNewKey writes the first list, unless the list has the new key.
+func (r Replacement) AddNewKey(ctx context.Context, s Session) error {
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.RequireAdmin(); err != nil {
+		return err
+	}
+	v := &editor.Accepted.View
+	list, err := Addition{Name: r.Member}.NextList(v, []wire.Signer{r.New})
+	if err != nil || list.Roster.Within(&v.List.Roster) {
+		return err
+	}
+	if _, err := CheckSize(editor.Accepted.Chain.Given.SizeWith(list.Roster), &v.List.Roster, &list.Roster); err != nil {
+		return err
+	}
+	return editor.ReplaceList(ctx, list)
+}
