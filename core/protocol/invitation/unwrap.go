@@ -45,10 +45,15 @@ func unwrap(text string) (words []string) {
 	return words
 }
 
+func isKnownWord(part string) bool { return valueLength[part] != 0 }
+
 // partsOfValue returns how many parts form a value of this length. If none fit, the first part stands alone.
 func partsOfValue(parts []string, length int) int {
+	if next := slices.IndexFunc(parts, isKnownWord); next >= 0 {
+		parts = parts[:next]
+	}
 	if length == anyLength {
-		return max(1, slices.IndexFunc(parts, func(part string) bool { return valueLength[part] != 0 }))
+		return max(1, len(parts))
 	}
 	for n, part := range parts {
 		length -= len(part)
