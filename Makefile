@@ -12,7 +12,7 @@ CROSS     := .cache/cross
 PLATFORMS := linux-amd64 linux-arm64 linux-arm darwin-amd64 darwin-arm64
 CLI_PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
-ifneq ($(findstring -----BEGIN,$(SIGN_KEY)),)
+ifneq ($(filter -----BEGIN% LS0tLS1CRUdJT% b3BlbnNzaC1rZXk%,$(SIGN_KEY)),)
 $(error FLEET_SIGN_KEY needs the path of a file, but has its content)
 endif
 

@@ -40,7 +40,7 @@ git -C "$work" checkout --quiet --detach "$commit"
 
 # The key outlives the clone, because a machine accepts a bundle only from a key that it already trusts.
 key=${FLEET_SIGN_KEY:-${XDG_STATE_HOME:-$HOME/.local/state}/fleet/artifact-sign}
-case $key in *-----BEGIN*) fail "FLEET_SIGN_KEY needs the path of a file, but has its content" ;; esac
+case $key in *-----BEGIN* | *LS0tLS1CRUdJT* | *b3BlbnNzaC1rZXk*) fail "FLEET_SIGN_KEY needs the path of a file, but has its content" ;; esac
 case $key in /*) ;; *) key=$PWD/$key ;; esac
 if [ -z "${FLEET_SIGN_KEY:-}" ] && [ ! -e "$key" ]; then
   (umask 077 && mkdir -p "$(dirname "$key")")
