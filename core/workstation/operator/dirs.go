@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 
 	"fleet.example/fleet/core/fault"
@@ -68,20 +67,10 @@ func (d Dirs) State() (string, error) {
 		return "", d.JobErr
 	}
 	state, err := d.accountState()
-	if err != nil || d.Job == nil || isOnlyUsedBy(state, d.Job) {
+	if err != nil || d.Job == nil {
 		return state, err
 	}
-	return d.private(filepath.Join(state, "jobs", d.Job.Key.Digest().Hex()[:16], "fleet"))
-}
-
-// isOnlyUsedBy reports whether the account's state belongs to this job alone. Release ce7e2f90 keeps a job's state there,
-// and the job must not forget its batches or the lists that it has accepted.
-func isOnlyUsedBy(state string, job *invitation.Invitation) bool {
-	if Exists(filepath.Join(state, "default-plane")) { // only a person's login writes this file
-		return false
-	}
-	passes, _ := filepath.Glob(filepath.Join(state, TeamsDir, "*", teamPassFile+"*"))
-	return len(passes) == 1 && strings.HasSuffix(passes[0], job.Key.Digest().Hex())
+	return d.jobState(state)
 }
 
 func (d Dirs) accountState() (string, error) {

@@ -75,7 +75,7 @@ func (d Dirs) KeepInvitationKey(team string, key secret.Text) error {
 	return durable.WriteFile(file, []byte(key.Reveal()), 0o600)
 }
 
-// TeamPass returns this computer's pass for a team. The file of a job's pass names its invitation: see isOnlyUsedBy.
+// TeamPass returns this computer's pass for a team. The file of a job's pass names its invitation: see hasEarlierState.
 func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (*depot.Pass, error) {
 	state, err := d.TeamState(team)
 	if err != nil {

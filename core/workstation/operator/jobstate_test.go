@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-func TestJobKeepsEarlierStateOnlyIfNobodyElseUsesIt(t *testing.T) {
+func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
 	job := &invitation.Invitation{Key: secret.Of("key")}
-	for other, keeps := range map[string]bool{"depot-key": true, "default-plane": false, "teams/T/depot-pass-other": false} {
+	for other, keeps := range map[string]bool{"depot-key": true, "default-plane": false, "teams/T/depot-pass-other": true} {
 		home := t.TempDir()
 		dirs := DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
 		account := filepath.Join(home, ".local/state/fleet")
@@ -19,13 +19,14 @@ func TestJobKeepsEarlierStateOnlyIfNobodyElseUsesIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, file := range []string{team + "/depot-pass-" + job.Key.Digest().Hex(), filepath.Join(account, other)} {
+		for _, file := range []string{team + "/depot-pass-" + job.Key.Digest().Hex(), filepath.Join(account, other), account + "/session"} {
 			if err := os.WriteFile(file, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 		dirs.Job = job
-		if state, err := dirs.State(); err != nil || (state == account) != keeps {
+		state, err := dirs.State()
+		if err != nil || Exists(filepath.Join(state, other)) != keeps || Exists(state+"/session") {
 			t.Errorf("beside %s, the job's state is %s: %v", other, state, err)
 		}
 	}
