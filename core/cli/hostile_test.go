@@ -25,6 +25,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -72,7 +73,7 @@ var hostileLines = map[string]string{
 	"person key rm": "person key rm mo SHA256:" + strings.Repeat("A", 43),
 
 	"team status": "team status", "team sync": "team sync --sign-key $PRIVATE", "team rm": "team rm ira --sign-key $PRIVATE",
-	"team replace-key": "team replace-key $PRIVATE",
+	"team replace-key": "team replace-key $NEXT",
 	"team add-key":     "team add-key $KEY --sign-key $PRIVATE", "team upgrade": "team upgrade --sign-key $PRIVATE",
 	"team add": "team add ira --admin --invite $OUT --sign-key $PRIVATE",
 	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
@@ -335,7 +336,12 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	dir := t.TempDir()
 	getenv := func(k string) string { return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
-	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+	private, public := clitest.KeyPair(t)
+	loginKey := "SHA256:x"
+	if name == "team replace-key" { // it asks the plane only if the login key is an administrator's
+		loginKey = keyring.InVariable("", func() ([]byte, error) { return public, nil }).Fingerprint()
+	}
+	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), loginKey, wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
 		err = p.Links().Save(t.Context(), operator.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
 	}
@@ -345,8 +351,8 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if err == nil {
 		err = p.Login().KeepKey(t.Context(), clitest.LoginKey)
 	}
-	private, public := clitest.KeyPair(t)
-	for file, content := range map[string][]byte{"private": private, "public": public} {
+	next, _ := clitest.KeyPair(t)
+	for file, content := range map[string][]byte{"next": next, "private": private, "public": public} {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, file), content, 0o600)
 		}
@@ -354,7 +360,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	line = strings.NewReplacer("$URL", plane.URL, "$PORT", closed, "$PRIVATE", dir+"/private", "$KEY", dir+"/public", "$OUT", dir+"/out").Replace(line)
+	line = strings.NewReplacer("$URL", plane.URL, "$PORT", closed, "$PRIVATE", dir+"/private", "$KEY", dir+"/public", "$NEXT", dir+"/next", "$OUT", dir+"/out").Replace(line)
 	words := append([]string{"fleet"}, strings.Fields(line)...)
 	if flag != "" { // the flag must follow the name of the command
 		n := 1 + len(strings.Fields(name))
