@@ -165,6 +165,11 @@ func withoutSSHHint(c *command.Call, machines string) string {
 	for words, instead := range withoutSSH {
 		if strings.HasPrefix(usage+" ", words+" ") {
 			instead = fault.ForMachine(instead, machines)
+			for _, flag := range c.Typed() {
+				if start, takesCommand := strings.CutSuffix(instead, "-- CMD"); takesCommand && flag.Name == "script" {
+					return start + command.Quote(append([]string{"--script", flag.Value, "--"}, c.Rest...)...)
+				}
+			}
 			if start, takesCommand := strings.CutSuffix(instead, "CMD"); takesCommand && len(c.Rest) > 0 {
 				return start + command.Quote(c.Rest...)
 			}
