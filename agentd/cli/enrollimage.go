@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/volatile"
 )
 
 // askAsCopy waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot service, which
@@ -50,6 +52,10 @@ func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, roots st
 	}
 	r := join.Request{Installation: installation.Digest(), Credential: asking.Digest(), Keys: keys,
 		Serial: join.Describe(string(files[1])), Model: join.Describe(string(files[2]))}
+	if why := volatile.Reason(e.dirs.Data); why != "" {
+		r.Model = join.Describe(join.InMemory + cmp.Or(r.Model, "unknown model"))
+		e.Notef("warning: the next boot will undo this installation: %s", why)
+	}
 	e.Notef("asking for approval with the serial number %q and the code %s", r.Serial, r.Code().Reveal())
 	approved, err := device.Join(ctx, asking, r)
 	if errors.Is(err, enroll.ErrTaken) {

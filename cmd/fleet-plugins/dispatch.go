@@ -36,6 +36,11 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	if name == firstparty.Program && len(args) > 1 && args[1] == register.Verb {
 		return register.Main(args[2:], version, stdout, stderr)
 	}
+	if name == firstparty.Program && len(args) == 3 && args[1] == register.ImageVerb {
+		if manager := firstparty.ImageManager(args[2]); manager != nil {
+			return register.ImageMain(manager, stderr)
+		}
+	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
 	}

@@ -33,3 +33,8 @@ func Descriptions(version string) []sdk.Description {
 	}
 	return all
 }
+
+// ImageManager returns the service manager with this name if disk images can have it, and otherwise nil.
+func ImageManager(name string) sdk.ServiceManager {
+	return map[string]sdk.ServiceManager{"systemd": systemd.Manager{}, "openrc": openrc.Manager{}}[name]
+}

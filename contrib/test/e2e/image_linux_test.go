@@ -91,8 +91,8 @@ func (w *world) gaveUpOnCopy(said string, began time.Time) bool {
 // flash returns a host with a copy of the image. Its service starts at the next boot.
 func (w imageWorld) flash(name, serial string) *lab.Host {
 	h := w.host(lab.HostSpec{Name: name, NetAdmin: true})
-	w.sys("sh", "-c", `cd "$0" && cp -a --parents opt/fleet-join.sh var/lib/fleet-join etc/systemd/system/fleet-join.service \
-		etc/systemd/system-preset/00-fleet-join.preset etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`, w.builder.Root(), h.Root(), serial)
+	w.sys("sh", "-c", `cd "$0" && cp -a --parents opt/fleet-join.sh var/lib/fleet-join etc/systemd/system/fleet-* \
+		etc/systemd/system-preset/00-fleet-* etc/systemd/system/multi-user.target.wants/fleet-* "$1" && echo "$2" >"$1/etc/serial"`, w.builder.Root(), h.Root(), serial)
 	return h
 }
 

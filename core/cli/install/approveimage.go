@@ -208,6 +208,16 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 // confirm returns an error unless the person agrees to all choices.
 func (a *approval) confirm(ctx context.Context) error {
 	c := a.plane.Call
+	var forgetful []string
+	for _, one := range a.choices {
+		if strings.HasPrefix(one.Model, join.InMemory) {
+			forgetful = append(forgetful, one.name)
+		}
+	}
+	if len(forgetful) > 0 {
+		c.Notef("warning: these machines lose their agent at the next boot, and must then be approved again: %s", view.Names(forgetful))
+		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a partition that keeps its changes")
+	}
 	if a.yes || len(a.choices) == 0 {
 		return nil
 	}

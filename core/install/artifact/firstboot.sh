@@ -7,6 +7,9 @@
 # "install" creates no identity. Each step of "run" can be repeated, and the service is removed only after the agent has
 # checked in, so a machine can lose its power or its uplink at any time.
 #
+# "install" also writes the agent's service, so "run" needs to write only below /var/lib. With a read-only /etc, the files
+# of this service stay there, and do nothing.
+#
 # A disk can be copied after it has booted. Its keys therefore count only on the hardware that has made them. If two
 # devices look alike, the plane gives the approval to one of them, and agentd makes new keys on the other.
 set -eu
@@ -19,6 +22,9 @@ unit_link=/etc/systemd/system/multi-user.target.wants/fleet-join.service
 preset=/etc/systemd/system-preset/00-fleet-join.preset
 init=/etc/init.d/fleet-join
 init_link=/etc/runlevels/default/fleet-join
+# These files keep the agent's service from starting before the machine has joined.
+unit_wait=/etc/systemd/system/fleet-agent@root.service.d/fleet-join.conf
+init_wait=/etc/conf.d/fleet-agent-root
 
 say() { printf 'fleet-join: %s\n' "$1" >&2; }
 fail() {
@@ -100,6 +106,7 @@ add_unit() {
 [Unit]
 Description=Join the fleet
 RequiresMountsFor=$home
+ConditionPathExists=$home/firstboot.sh
 After=local-fs.target
 
 [Service]
@@ -121,12 +128,28 @@ add_init() {
 #!/sbin/openrc-run
 description="Join the fleet"
 command=/bin/sh
-command_args="-c 'exec /bin/sh $home/firstboot.sh run 2>/run/fleet-join.log'"
+command_args="-c '[ ! -e $home/firstboot.sh ] || exec /bin/sh $home/firstboot.sh run 2>/run/fleet-join.log'"
 command_background=yes
 pidfile=/run/fleet-join.pid
 END
   chmod 755 "$init"
   ln -sf "$init" "$init_link"
+}
+
+# add_agent_service writes and enables the agent's service for the service manager $1.
+add_agent_service() {
+  [ ! -e "$data/service.json" ] || return 0
+  if grep -qE '^--(data|runtime|service-manager)(=|$)' "$home/flags" || ! "$from/fleet-plugins" prepare-image "$1"; then
+    say "warning: the agent's service is written at the first boot, so /etc must be writable and must keep its changes"
+  elif [ "$1" = systemd ]; then
+    mkdir -p "${unit_wait%/*}"
+    printf '%s\n' '[Unit]' "RequiresMountsFor=$data" "ConditionPathExists=$data/service.json" >"$unit_wait"
+    ln -sf "${unit_wait%.d/*}" "${unit_link%/*}/"
+  else
+    mkdir -p "${init_wait%/*}"
+    [ -e "$init_wait" ] || echo "required_files=$data/service.json" >"$init_wait"
+    ln -sf "${init%/*}/${init_wait##*/}" "${init_link%/*}/"
+  fi
 }
 
 # check_tools fails while a person still builds the image, and not at the first boot of a copy.
@@ -146,8 +169,10 @@ install_service() {
   [ "$(id -u)" = 0 ] || fail 9 "--at-boot needs root"
   if command -v systemctl >/dev/null; then
     add=add_unit
+    manager=systemd
   elif [ -x /sbin/openrc-run ] && [ -d "${init_link%/*}" ]; then
     add=add_init
+    manager=openrc
   else
     fail 9 "--at-boot needs systemd or OpenRC"
   fi
@@ -165,6 +190,7 @@ install_service() {
   mkdir -p "$home"
   cp -Pp "$from"/* "$home"
   (umask 022 && $add)
+  (umask 022 && add_agent_service "$manager")
   sync
   if [ -e "$home/admission" ]; then
     start_service
@@ -347,6 +373,13 @@ has_image_key() {
   [ -f "$1" ] && [ -s "$home/image-key" ] && LC_ALL=C tr -d '\000' <"$1" | LC_ALL=C grep -qFf "$home/image-key"
 }
 
+remove_system_files() {
+  [ "$(cat "$init_wait")" != "required_files=$data/service.json" ] || rm -f "$init_wait"
+  rm -f "$unit_wait"
+  rmdir "${unit_wait%/*}"
+  rm -f "$unit_link" "$unit" "$preset" "$init_link" "$init"
+}
+
 # remove_service removes the secrets first. If it is interrupted, the next boot goes on here.
 remove_service() {
   if [ -s "$home/bundle" ]; then
@@ -363,7 +396,8 @@ remove_service() {
     esac
   done
   sync
-  rm -f "$unit_link" "$unit" "$preset" "$init_link" "$init" "$home/firstboot.sh" "$home/joined"
+  remove_system_files 2>/dev/null || true # /etc can be read-only
+  rm -f "$home/firstboot.sh" "$home/joined"
   rmdir "$home" || true
   sync
 }
@@ -383,6 +417,7 @@ run_service() {
     fi
   done
   remove_service
+  [ ! -d /run/systemd/system ] || systemctl daemon-reload
 }
 
 verb=$1

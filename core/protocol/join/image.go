@@ -67,6 +67,10 @@ type Request struct {
 	Serial, Model string // results of Describe; they can be empty
 }
 
+// InMemory starts the Model of a machine whose data directory does not survive a boot. It is no field of its own, because
+// older command lines refuse a request with more fields.
+const InMemory = "(in memory) "
+
 // Describe returns a serial number or a model as a Request has it: printable ASCII, with single spaces.
 func Describe(text string) string {
 	printable := strings.Map(func(c rune) rune {
