@@ -47,7 +47,7 @@ func runChecks(ctx context.Context, c *command.Call, via reach.Reach) error {
 		if !c.WantsJSON() {
 			printChecks(one, doc)
 		}
-		return fanout.Outcome{Document: doc}, nil
+		return fanout.Outcome{Document: doc, Printed: true}, nil
 	}
 	return selection.Each(ctx, c, machines, read, nil)
 }
