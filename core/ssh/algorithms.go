@@ -1,6 +1,7 @@
 package ssh
 
 import (
+	"cmp"
 	"crypto/rsa"
 	"fmt"
 	"slices"
@@ -27,7 +28,7 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 		to          *[]string
 	}{
 		// curve25519-sha256@libssh.org is the older name of curve25519-sha256.
-		{"KexAlgorithms", c.KexAlgorithms, good.KeyExchanges, append(weak.KeyExchanges, "curve25519-sha256@libssh.org"), &conf.KeyExchanges},
+		{"KexAlgorithms", c.KexAlgorithms, preferredFirst(good.KeyExchanges), append(weak.KeyExchanges, "curve25519-sha256@libssh.org"), &conf.KeyExchanges},
 		{"Ciphers", c.Ciphers, good.Ciphers, weak.Ciphers, &conf.Ciphers},
 		{"MACs", c.MACs, good.MACs, weak.MACs, &conf.MACs},
 	} {
@@ -41,6 +42,14 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 	}
 	conf.RekeyThreshold = c.RekeyLimit
 	return nil
+}
+
+// preferredFirst puts ML-KEM and then Curve25519 before the slower NIST curves, as OpenSSH does.
+func preferredFirst(exchanges []string) []string {
+	first := []string{ssh.KeyExchangeMLKEM768X25519, ssh.KeyExchangeCurve25519}
+	rank := func(name string) uint { return uint(slices.Index(first, name)) } // -1 becomes the last rank
+	slices.SortStableFunc(exchanges, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
+	return exchanges
 }
 
 // choose returns the configured algorithms that fleet supports, or an error if there are none.

@@ -107,7 +107,9 @@ func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Con
 	}
 	c.ProxyFD, c.TCPKeepAlive = v.yes("proxyusefdpass"), !v.has("tcpkeepalive") || v.yes("tcpkeepalive")
 	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.one("addressfamily")), v.set("bindaddress"), v.set("bindinterface")
-	c.KexAlgorithms, c.Ciphers, c.MACs = c.list("kexalgorithms"), c.list("ciphers"), c.list("macs")
+	c.KexAlgorithms = withMLKEM(c.list("kexalgorithms"), plain.one("kexalgorithms"))
+	c.Ciphers = c.list("ciphers")
+	c.MACs = c.list("macs")
 	limit, _, _ := strings.Cut(v.one("rekeylimit"), " ")
 	c.RekeyLimit, _ = strconv.ParseUint(limit, 10, 64)
 	c.ConnectTimeout = v.seconds("connecttimeout")
@@ -303,4 +305,18 @@ func (c *Config) asDump() dump {
 		line("userknownhostsfile", strings.Join(c.UserKnownHostsFiles, " "))
 	}
 	return parseDump(b.String())
+}
+
+// withMLKEM adds ML-KEM to a list that only adjusts the defaults of an ssh without it, as "KexAlgorithms -diffie-hellman-*"
+// does. Such an ssh reaches a post-quantum server with sntrup761, which fleet lacks. ssh -G does not show how a list was
+// written, so a list counts as adjusted if it starts like the defaults.
+func withMLKEM(configured []string, defaults string) []string {
+	const mlkem, sameStart = "mlkem768x25519-sha256", 3
+	if len(configured) < sameStart || strings.Contains(defaults, mlkem) {
+		return configured
+	}
+	if !strings.HasPrefix(defaults, strings.Join(configured[:sameStart], ",")+",") {
+		return configured
+	}
+	return append([]string{mlkem}, configured...)
 }
