@@ -18,7 +18,8 @@ import (
 
 // exchangeState remembers how the command has exchanged the team's directory with the depot.
 type exchangeState struct {
-	requested atomic.Bool // FetchTeam was called
+	requested  atomic.Bool // FetchTeam was called
+	linkFailed atomic.Bool
 
 	mu     sync.Mutex
 	edited *operator.Plane // whose directory the command may have changed
@@ -170,14 +171,17 @@ func (f *Factory) AnnounceMove(ctx context.Context, p *operator.Plane, from depo
 	}
 }
 
+// NoteFailedLink makes FetchAfterFailure fetch. The error of a command on several machines does not show the causes.
+func (f *Factory) NoteFailedLink() { f.exchanges.linkFailed.Store(true) }
+
 // FetchAfterFailure looks in the depot after a link has failed, because a colleague may have changed it or its host's key.
 func (f *Factory) FetchAfterFailure(failure error) {
-	cause, is := errors.AsType[*fault.Error](failure)
-	if !is || f.exchanges.requested.Load() {
+	cause := fault.Of(failure)
+	if cause == nil || f.exchanges.requested.Load() {
 		return
 	}
 	hostIsUnreachable := cause.Exit == fault.Unreachable && !strings.HasPrefix(cause.Code, "plane_")
-	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") {
+	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.exchanges.linkFailed.Load() {
 		return
 	}
 	before, err := f.optionalPlane()

@@ -2,7 +2,8 @@
 //
 // # Invariants
 //
-//   - Without --via-depot, only a command at a terminal for one machine without a link asks for a meeting.
+//   - Without --via-depot, only a command at a terminal for one machine asks for a meeting. The machine has no link, or
+//     SSH refuses a team member's login. A wrong host key never leads to a meeting.
 //   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
 //   - A command that has begun its work never asks for another meeting. If its meeting ends, it fails.
@@ -125,7 +126,12 @@ var errNotInMux = errors.New("the mux asks for no meeting")
 // open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
 func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machine) (reach.Target, error) {
 	if !wantsMeeting(ctx, c, machine) {
-		return m.openLink(ctx, c, machine)
+		t, err := m.openLink(ctx, c, machine)
+		if err != nil || !m.isLockedOut(ctx, c, machine, t) {
+			return t, err
+		}
+		t.Close()
+		c.Notef("fleet: SSH refuses your login at %s, so fleet meets %s at the depot", machine.Link.Host, machine.Label())
 	}
 	p, err := factory.Of(c).Plane()
 	if err != nil {
@@ -150,6 +156,26 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machi
 			return t, err
 		}
 	}
+}
+
+// retryLoginAfter is how long commands at a terminal go straight to the depot after a refused login.
+const retryLoginAfter = 5 * time.Minute
+
+// isLockedOut reports whether a member at a terminal needs a meeting, because the link leads to a colleague's account.
+func (m *meeter) isLockedOut(ctx context.Context, c *command.Call, machine lookup.Machine, t reach.Target) bool {
+	// The mux runs a command only over a connection that is open.
+	if machine.Link == nil || m.links.Behalf != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
+		return false
+	}
+	p, err := factory.Of(c).Plane()
+	if err != nil || p.Team() == nil || p.Login().HasLimitedKey() {
+		return false
+	}
+	if _, err := meetingDepot(c); err != nil {
+		return false
+	}
+	isMeeting := p.Meetings().Get(machine.ID) != nil
+	return (isMeeting && p.Links().RefusedWithin(*machine.Link, retryLoginAfter)) || reach.TryLogin(ctx, t)
 }
 
 // requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.

@@ -20,6 +20,7 @@
 //   - `planes/ID/replaced-key`: the old and the new key of an unfinished `fleet team replace-key`.
 //   - `planes/ID/urls.json`: URLs of the plane that the person named or signed.
 //   - `planes/ID/links.json`: SSH destinations of machines.
+//   - `planes/ID/refused-logins/`: for each machine, when SSH has last refused this computer's login.
 //   - `planes/ID/admissions/`: the secrets that open the order address of a machine that was admitted in advance, until
 //     its first order.
 //   - `planes/ID/approvals/`: the keys of machines whose approval has begun, and is not recorded yet.

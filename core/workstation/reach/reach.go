@@ -133,7 +133,8 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 		Updates:   cmdflags.GlobalsOf(c).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
-	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}, nil
+	note := func(err error) { noteOutcome(c, p, *l, err) }
+	return &linked{note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}, nil
 }
 
 // meet returns a Target that reaches m at a depot.
@@ -173,6 +174,7 @@ type linked struct {
 	resolver sshconfig.Resolver
 	stderr   *command.Text
 	explain  func(error) error // see Explain
+	note     func(error)       // records the outcome of a request over a link; nil at a meeting
 
 	mu    sync.Mutex
 	ahead net.Conn // an unused stream that Token opened, kept for the next Dial
@@ -180,13 +182,25 @@ type linked struct {
 	// opened in advance may be dead.
 	dialed bool
 	warned bool
+	// failure is the error of TryLogin. The next request returns it, instead of waiting for the host again.
+	failure error
 }
 
 func (t *linked) ID() string   { return t.m.ID }
 func (t *linked) Name() string { return t.m.Name }
 
 func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
+	t.mu.Lock()
+	failure := t.failure
+	t.failure = nil
+	t.mu.Unlock()
+	if failure != nil {
+		return nil, nil, failure
+	}
 	conn, a, err := t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+	if t.note != nil && ctx.Err() == nil {
+		t.note(err)
+	}
 	if err != nil && t.explain != nil {
 		err = t.explain(err)
 	}

@@ -10,7 +10,9 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -84,7 +86,9 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
-	agent, err = l.via.AgentOf(ctx, one)
+	if err = l.checkWorthTrying(one); err == nil {
+		agent, err = l.via.AgentOf(ctx, one)
+	}
 	if err == nil {
 		err = l.awaitReady(ctx, agent)
 	}
@@ -100,6 +104,26 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		return agent, func() {}, nil
 	}
 	return agent, agent.Close, nil
+}
+
+// refusalCountsFor is how long the depot replaces SSH after a refused login, unless another command logs in before.
+const refusalCountsFor = 24 * time.Hour
+
+// checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
+func (l *Links) checkWorthTrying(one *fanout.One) error {
+	if l.OnlyWay || one.Link == nil {
+		return nil
+	}
+	p, err := factory.Of(one.Call).Plane()
+	switch {
+	case err != nil: // opening the link reports it
+	case p.Login().HasLimitedKey():
+		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key has no SSH login")
+	case p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "SSH has refused your last login").
+			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))
+	}
+	return nil
 }
 
 // awaitReady waits until the agent is connected. It closes the agent if that fails.

@@ -1,0 +1,37 @@
+package reach
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// noteOutcome records what a request has shown about a link.
+func noteOutcome(c *command.Call, p *operator.Plane, l operator.Link, err error) {
+	if err == nil {
+		p.Links().ForgetRefusal(l)
+		return
+	}
+	factory.Of(c).NoteFailedLink()
+	if fault.CodeOf(err) == wire.CodeAuthFailed {
+		p.Links().NoteRefusal(l)
+	}
+}
+
+// TryLogin connects the Target of a link before its first use, and reports whether SSH refuses the login. The first request
+// reports any other failure.
+func TryLogin(ctx context.Context, t Target) (refused bool) {
+	l, isLink := t.(*linked)
+	if !isLink {
+		return false
+	}
+	_, err := l.Token(ctx, false)
+	if f := fault.Of(err); f != nil && (f.Code == "unreachable" || f.Exit == fault.HostKey || f.Exit == fault.NeedPerson) {
+		l.failure = err
+	}
+	return fault.CodeOf(err) == wire.CodeAuthFailed
+}
