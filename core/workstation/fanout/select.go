@@ -236,6 +236,15 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machi
 	if filter == nil {
 		return nil, nil
 	}
+	machines, err := s.listedByPlane(ctx, c, filter)
+	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive
+	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && needsOnlySSH {
+		return s.listedLocally(c, f)
+	}
+	return machines, err
+}
+
+func (s *Selection) listedByPlane(ctx context.Context, c *command.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
 	p, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return nil, err
