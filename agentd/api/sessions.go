@@ -159,7 +159,7 @@ func sessionError(err error) error {
 	var alone *session.AloneError
 	switch {
 	case errors.As(err, &alone):
-		return refuse(http.StatusConflict, wire.CodeOrderAlone, err.Error())
+		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeOrderAlone, Message: err.Error(), Hint: "if the order hangs, a shell at a terminal still works: fleet shell MACHINE"}}
 	case errors.As(err, &bad), errors.Is(err, session.ErrBadSignal):
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 	case errors.Is(err, session.ErrNotFound):

@@ -68,7 +68,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if _, err := os.Lstat(m.dirOf(id)); err == nil { // another request has just created it
 		return id, nil
 	}
-	if err := m.admit(id, o, others); err != nil {
+	if err := m.admit(id, o, req.BesideOrder, others); err != nil {
 		return "", err
 	}
 	token := secret.New("fx_")

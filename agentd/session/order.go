@@ -59,12 +59,15 @@ func (m *Manager) CreateForOrder(ctx context.Context, req wire.SessionRequest, o
 }
 
 // admit returns an error if the new session `id` cannot start beside the running sessions and those in `starting`.
-func (m *Manager) admit(id string, o Order, starting map[string]bool) error {
+func (m *Manager) admit(id string, o Order, besideOrder bool, starting map[string]bool) error {
 	if o.Repair {
 		return nil
 	}
 	if m.countRunning(starting)+len(starting) >= maxRunning {
 		return ErrTooMany
+	}
+	if besideOrder {
+		return nil
 	}
 	return m.enterAlone(id, o)
 }

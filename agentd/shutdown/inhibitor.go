@@ -11,8 +11,8 @@ import (
 // maxNamed is how many holders Inhibitors names.
 const maxNamed = 5
 
-// Inhibitors names the programs that block a shutdown with an inhibitor lock of logind, or returns "" if there are none.
-// The text has no control characters. A lock that only delays does not count, because logind itself waits for it.
+// Inhibitors names the programs that block a shutdown with an inhibitor lock of logind or with the lock of a package
+// database, or returns "" if there are none. The text has no control characters. A lock that only delays does not count, because logind itself waits for it.
 func Inhibitors() string { return thisMachine().inhibitors() }
 
 // inhibitorLock matches one lock as busctl prints it: what, who, why, mode, UID and PID. See org.freedesktop.login1(5).
@@ -22,7 +22,7 @@ const inhibitorLock = `"([a-z:-]*)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a
 func (m machine) inhibitors() string {
 	list := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.login1.Manager", "ListInhibitors")
-	var holders []string
+	holders := m.packageManagers()
 	for _, lock := range regexp.MustCompile(inhibitorLock).FindAllStringSubmatch(list, -1) {
 		what, who, why, mode, pid := lock[1], lock[2], lock[3], lock[4], lock[5]
 		if slices.Contains(strings.Split(what, ":"), "shutdown") && (mode == "block" || mode == "block-weak") {

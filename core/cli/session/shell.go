@@ -76,5 +76,14 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 	defer stopSSHAgent()
 	ctx = reach.ShowPrepare(ctx, one.Call, one, request.Workspace)
 	_, exit, err := s.agent.Run(ctx, request, local)
+	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.terminal {
+		return exit, err
+	}
+	one.Notef("fleet: warning: an order needs %s for itself; your work can disturb it, and the machine may reboot", one.Label())
+	request.BesideOrder = true
+	_, exit, err = s.agent.Run(ctx, request, local)
+	if fault.CodeOf(err) == wire.CodeOrderAlone {
+		err = fault.Of(err).WithHint("this agent is too old for a shell beside such an order; fleet run --repair still works")
+	}
 	return exit, err
 }

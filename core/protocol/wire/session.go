@@ -43,6 +43,8 @@ type SessionRequest struct {
 	// HangUp says that nobody can return to the session. When its client is gone for good, the machine closes the
 	// command's input and output, as sshd does. Older agents ignore the field.
 	HangUp bool `json:"hang_up,omitempty"`
+	// BesideOrder starts the session even while an order must run alone. Older agents ignore the field.
+	BesideOrder bool `json:"beside_order,omitempty"`
 	// The "first" field holds the initial bytes that the client sends on the stream. Sending them here saves a
 	// round trip.
 	First []byte `json:"first,omitempty"`
