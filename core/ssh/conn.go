@@ -441,9 +441,13 @@ func unconfirmed(k hostkey.SeenKey, confirm string) *fault.Error {
 	if k.Jump {
 		server = "jump host " + server
 	}
+	known := ""
+	if k.Unchanged {
+		known = "this key is pinned for another route, so --trust unchanged accepts it; for all your links: fleet trust --all --trust unchanged\nor "
+	}
 	return fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s", server, hostkey.Describe(k.Key)).
-		WithHint("compare this fingerprint with the output of ssh-keygen -lf %s on the host, then confirm the key:\n%s",
-			hostkey.PublicFile(k.Key), confirm)
+		WithHint("%scompare this fingerprint with the output of ssh-keygen -lf %s on the host, then confirm the key:\n%s",
+			known, hostkey.PublicFile(k.Key), confirm)
 }
 
 // SeenKey returns the host key and what fleet knows about it.

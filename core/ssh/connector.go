@@ -126,7 +126,10 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 	if same, err := hostkey.CompareFingerprints(c.Fingerprints, seen); same || err != nil {
 		return hostkey.ByFingerprint, err
 	}
-	if c.Trust != "" {
+	if c.Trust == hostkey.ByUnchanged && seen.Unchanged {
+		return hostkey.ByUnchanged, nil
+	}
+	if c.Trust != "" && c.Trust != hostkey.ByUnchanged { // a new jump host still needs the person
 		return byEvidence(seen, c)
 	}
 	if k.Ask != nil {

@@ -178,7 +178,15 @@ func (p *Peer) Close() { p.auth.close() }
 // SeenKey returns the key that CheckKey was called with.
 func (p *Peer) SeenKey() hostkey.SeenKey {
 	return hostkey.SeenKey{Place: p.Place, Key: p.Key, Evidence: p.Evidence, KnownHosts: p.Config.KnownHosts(),
-		Host: p.Config.String(), Names: namesOf(p.Config), Jump: p.Jump, Args: p.Args}
+		Host: p.Config.String(), Names: namesOf(p.Config), Jump: p.Jump, Args: p.Args, Unchanged: p.isUnchanged()}
+}
+
+func (p *Peer) isUnchanged() bool {
+	if p.store == nil || p.Key == nil {
+		return false
+	}
+	pins, err := p.store.Pins(p.Place)
+	return err == nil && len(pins) == 0 && p.store.PinnedOnOtherRoute(p.Place, p.Key)
 }
 
 // Confirm pins the key. The pin also records how the person confirmed the key (see hostkey.Pin.By).

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
@@ -15,6 +16,7 @@ import (
 
 type trustOptions struct {
 	host        string
+	all         bool
 	destination env.Destination
 }
 
@@ -41,18 +43,29 @@ fleet reads the known_hosts files of OpenSSH as evidence and never writes them. 
 --trust cert-authority, it pins the key in the host certificate, and does not check the
 certificate again.
 
+After a jump host has changed, fleet trust --all --trust unchanged pins each key behind it
+that was pinned for the same host before.
+
 In a team, the new pin also replaces the team's pin of this host.`,
-		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
-		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...),
-		Verbs:      []*command.Command{listCommand(b), removeCommand(b)},
-		Run:        env.With(b, opts.run),
+		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
+			command.Bool(&opts.all, "all", "instead of HOST, confirm the keys of all your links that have no pin")),
+		Verbs: []*command.Command{listCommand(b), removeCommand(b)},
+		Run:   env.With(b, opts.run),
 	}
 }
 
 func (opts *trustOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
 	host := strings.TrimSpace(opts.host)
+	switch {
+	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.Ssh.Args()) > 0):
+		return fault.Usagef("--all takes no HOST, no ssh flags and no --json")
+	case opts.all:
+		return opts.trustLinks(ctx, e, c)
+	case len(c.Args) == 0:
+		return fault.Usagef("HOST is missing").WithHint("usage: %s", c.Usage)
+	}
 	if err := opts.destination.Check(c, host); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strings"
 	"sync"
@@ -52,7 +53,8 @@ const (
 	ByFingerprint   = "fingerprint"
 	ByKnownHosts    = "known_hosts"
 	ByCertAuthority = "cert-authority"
-	ByTeam          = "team" // a member of the person's team has confirmed it
+	ByUnchanged     = "unchanged" // the same host has the same key pinned behind other jump hosts
+	ByTeam          = "team"      // a member of the person's team has confirmed it
 )
 
 // Pin is one confirmed key.
@@ -140,6 +142,18 @@ func stampOf(file string) string {
 func (s *Store) OwnPins(p Server) ([]Pin, error) {
 	f, err := s.own.Read(s.path)
 	return pinsOf(f.Entries, p), err
+}
+
+// PinnedOnOtherRoute reports whether a key is pinned for the same host and port, behind other jump hosts or none.
+func (s *Store) PinnedOnOtherRoute(p Server, key ssh.PublicKey) bool {
+	entries, _ := s.List() // the connection has reported an error
+	return slices.ContainsFunc(entries, func(e Entry) bool {
+		if e.Name != p.Name || e.Chain == p.Chain {
+			return false
+		}
+		pinned, _ := Check(p, e.Keys, key)
+		return pinned
+	})
 }
 
 // PinOf returns the pin for a key.

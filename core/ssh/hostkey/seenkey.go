@@ -21,6 +21,8 @@ type SeenKey struct {
 	Names []string
 	// Jump is true for a jump host and false for the target.
 	Jump bool
+	// Unchanged means that the route has no pin, and that the key is pinned for the same host on another route.
+	Unchanged bool
 	// Args are the arguments that select this server in a `fleet trust` command.
 	Args []string
 }
