@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	begin   = "# BEGIN fleet team: fleet team sync replaces these lines"
-	end     = "# END fleet team"
+	begin   = signerfile.LoginsBegin
+	end     = signerfile.LoginsEnd
 	maxFile = 4 << 20 // bytes
 )
 

@@ -8,17 +8,22 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/text/printable"
@@ -90,6 +95,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 	}
 	return c.Show(doc, err, func() error {
 		c.Stdout.Println(words)
+		noteTeamLogins(c, authorizedkeys.Path(account.Current(ctx).Home))
 		if machine != "" {
 			c.Notef("unless this disk is a copy of a machine that still runs, delete the machine at the plane from your own computer: fleet delete %s", machine)
 		}
@@ -160,3 +166,11 @@ type readOnlyJournal struct{ order.Disk }
 
 func (readOnlyJournal) Create([]byte) error  { return errors.ErrUnsupported }
 func (readOnlyJournal) Replace([]byte) error { return errors.ErrUnsupported }
+
+// noteTeamLogins names the keys that fleet has written into an authorized_keys file. They outlast the agent.
+func noteTeamLogins(c *command.Call, file string) {
+	content, _ := artifact.ReadFile(file, maxKeyFile) // most machines have no such keys
+	if _, names := signerfile.WithoutTeamLogins(string(content), nil); len(names) > 0 {
+		c.Notef("warning: %s keeps the keys of %s; to remove them, delete the block of the fleet team there", file, strings.Join(names, ", "))
+	}
+}

@@ -56,6 +56,8 @@ type Env struct {
 
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
+	// RemoveKeys makes an uninstall remove the colleagues' keys from authorized_keys.
+	RemoveKeys bool
 
 	// Agree prints the given lines, the last of which is a yes/no question, and returns the person's answer.
 	// If Agree is nil, Options.Replace takes effect without confirmation.
@@ -91,7 +93,7 @@ type Options struct {
 	Proxy proxy.Choice
 	// Replace allows moving a machine from another plane to this one.
 	Replace bool
-	// IgnoreMissing lets UninstallHost succeed if the host has no agent. Its last step is then "find".
+	// IgnoreMissing lets UninstallHost succeed if the host has no agent. It then skips the step "find".
 	IgnoreMissing bool
 	// OnlyID, if set, makes UninstallHost refuse the agent of any other machine.
 	OnlyID string

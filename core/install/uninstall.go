@@ -61,6 +61,9 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
+	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
+		return err
+	}
 	return op.progress.Step(ctx, "files", op.inst.RemoveFiles)
 }
 
@@ -70,6 +73,9 @@ func (op *uninstaller) deleteOnlyRecord(ctx context.Context, missing error) erro
 		return err
 	}
 	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
+		return err
+	}
+	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
 		return err
 	}
 	return op.progress.Step(ctx, "files", func(context.Context) (bool, string, error) {

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -19,6 +20,7 @@ type hostUninstaller struct {
 	scope         string // the only scope to search, or ""
 
 	// Set by "find".
+	facts *hostshell.Facts
 	inst  *steps.Installation
 	was   steps.Admission
 	stays string // why the machine record is not deleted, or ""
@@ -38,8 +40,15 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		{Name: "host-key", Do: contact.hostKey},
 		{Name: "find", Do: op.find},
 	})
-	if err != nil || op.inst == nil {
+	if err != nil {
 		return p.Doc, err
+	}
+	settleKeys := func() error {
+		again := operator.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}.UninstallAtHost()
+		return e.settleKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again)
+	}
+	if op.inst == nil {
+		return p.Doc, settleKeys()
 	}
 	err = p.Steps(ctx, []steps.NamedStep{
 		{Name: "work", Do: op.work},
@@ -47,6 +56,9 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		{Name: "delete", Do: op.deleteRecord},
 		{Name: "files", Do: op.files},
 	})
+	if err == nil {
+		err = settleKeys()
+	}
 	return p.Doc, cmp.Or(err, op.undeleted)
 }
 
@@ -62,6 +74,7 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+	op.facts = host.facts
 	op.inst, _, err = openToRemove(ctx, host, op.scope)
 	if op.ignoreMissing && steps.HasCode(err, codeNotInstalled) {
 		return true, "no agent is installed", nil

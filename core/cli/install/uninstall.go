@@ -24,6 +24,7 @@ type uninstallOptions struct {
 	scope          string
 	onlyID         string
 	acceptLostWork bool
+	removeKeys     bool
 	orOrder        upkeep.Options
 }
 
@@ -50,6 +51,7 @@ commands of running sessions continue, but nobody can reach them.
 ` + upkeep.Help,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
+			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet has written into authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
 		}),
 		Run: env.With(b, opts.run),
@@ -72,6 +74,8 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Ca
 	switch {
 	case isHost && opts.orOrder.On:
 		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
+	case opts.removeKeys && opts.orOrder.On:
+		return fault.Usagef("--remove-keys needs SSH, so it cannot be used with --or-order")
 	case isHost:
 		return opts.uninstallHost(ctx, e, c)
 	}
@@ -86,21 +90,35 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Ca
 	if err != nil {
 		return err
 	}
-	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork})
+	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeKeys: opts.removeKeys})
 }
 
 // uninstall implements upkeep.Change and upkeep.Finisher.
 type uninstall struct {
 	installer      *upkeep.Installer
 	acceptLostWork bool
+	removeKeys     bool
 }
 
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-	return u.installer.Do(ctx, one, "uninstalled", u.steps)
+	outcome, err := u.installer.Do(ctx, one, "uninstalled", u.steps)
+	if doc, is := outcome.Document.(*wire.Install); is && err == nil && !one.WantsJSON() {
+		noteKeptKeys(one.Call, doc)
+	}
+	return outcome, err
+}
+
+func noteKeptKeys(c *command.Call, doc *wire.Install) {
+	for _, step := range doc.Steps {
+		if step.Name == install.StepKeys && step.Status == wire.StepSkipped {
+			c.Notef("warning: %s", step.Detail)
+		}
+	}
 }
 
 func (u uninstall) steps(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
 	in.AcceptLostWork = u.acceptLostWork
+	in.RemoveKeys = u.removeKeys
 	return in.Uninstall(ctx, link)
 }
 
@@ -132,6 +150,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 		return err
 	}
 	in.AcceptLostWork = opts.acceptLostWork
+	in.RemoveKeys = opts.removeKeys
 	progress := env.ShowProgress(c, in)
 	o.IgnoreMissing = uninstallSpec.IgnoresMissing(c)
 	if c.Interactive() && !c.WantsJSON() {
@@ -146,9 +165,12 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 		return err
 	}
 	result := "uninstalled"
-	if last := doc.Steps[len(doc.Steps)-1]; last.Name == "find" {
-		result = last.Detail
+	for _, step := range doc.Steps {
+		if step.Name == "find" && step.Status == wire.StepSkipped {
+			result = step.Detail
+		}
 	}
+	noteKeptKeys(c, doc)
 	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err
 }

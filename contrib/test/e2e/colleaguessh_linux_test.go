@@ -1,0 +1,61 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// TestColleaguesSSHCausesNoTrouble has an agent in dana's account, which mo and a job cannot log in to at first.
+func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.must("fleet", "team", "init", w.dir+"/team")
+	route := func(jump string) string {
+		return w.saveScript("config", fmt.Sprintf("User dana\nHostName %s\nIdentityFile %s\nHost web\nProxyJump %s\n", h.Addr(), w.lab.KeyPath(), jump))
+	}
+	w.must("fleet", "install", "web", "-F", route("none"), "--fingerprint", w.fingerprint(h), "--label", "role=web")
+	w.must("fleet", "wait", "web", "--for", "ready", "--timeout", longTimeout)
+	ci := w.newJob("ci", "--allow", "id")
+	mo := w.newComputer("mo")
+	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
+	mo.must("fleet", "login", "--invite-file", w.dir+"/mo.invite", "--key", mo.key)
+
+	for range 3 {
+		ci.must("fleet", "run", "web", "--", "id")
+		mo.must("fleet", "run", "web", "--", "id")
+	}
+	if log := w.sh(h, "root", "journalctl --sync; journalctl -u ssh -o cat"); strings.Count(log, "authenticating user") > 1 {
+		t.Errorf("more than one login has failed: %s", log)
+	}
+	meeting := mo.atTerminal("exec", "web", "--", "id")
+	w.screen(&meeting.screen, "SSH refuses your login")
+	w.screen(&meeting.screen, "(dana)")
+
+	w.must("fleet", "team", "sync", "--yes", "--authorized-keys")
+	route("bastion")
+	w.fails(255, "fleet trust --all --trust unchanged", "exec", "web", "--", "true")
+	w.must("fleet", "trust", "--all", "--trust", "unchanged")
+
+	w.endPlane(syscall.SIGKILL)
+	for _, selector := range []string{"--all", "w*", "-l=role=web"} {
+		w.shows("the plane is unreachable\nweb: on", "exec", selector, "--", "echo", "on")
+	}
+	w.startPlane()
+
+	w.must("fleet", "run", "web", "--detach", "--alone", "--", "sh", "-c", "touch began; until [ -e go ]; do sleep 0.1; done")
+	w.nothing(h, "dana", "test -e began || echo waiting")
+	w.fails(255, "fleet shell web", "exec", "web", "--", "true")
+	w.answers("the machine may reboot", "touch go; exit", 0, "shell", "web")
+
+	_, hint, _ := strings.Cut(w.run("fleet", "uninstall", "web", "--accept-lost-work").err, "keys of mo; to remove them: fleet ")
+	hint, _, _ = strings.Cut(hint, "\n")
+	w.shows("removed the keys of mo", strings.Fields(hint)...)
+	w.nothing(h, "dana", "grep ' mo$' .ssh/authorized_keys")
+}

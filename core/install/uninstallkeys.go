@@ -1,0 +1,65 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// StepKeys is the step of an uninstall that finds colleagues' keys in authorized_keys. It exists only if there are some.
+const StepKeys = "keys"
+
+// settleKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
+// own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
+func (e *Env) settleKeys(ctx context.Context, p *steps.Progress, host *hostshell.Remote, home string, again []string) error {
+	file := path.Join(home, ".ssh/authorized_keys")
+	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)
+	if err != nil && e.RemoveKeys && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	own := e.ownKeys()
+	rest, names := signerfile.WithoutTeamLogins(string(content), own)
+	if len(names) == 0 {
+		return nil
+	}
+	people := strings.Join(names, ", ")
+	return p.Step(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
+		switch {
+		case !e.RemoveKeys:
+			line := printable.Shell(append(again, "--ignore-missing", "--remove-keys")...)
+			return true, file + " keeps the keys of " + people + "; to remove them: " + line, nil
+		case truncated:
+			return false, "", fmt.Errorf("%s is too long for fleet to edit", file)
+		case len(own) == 0:
+			return false, "", fmt.Errorf("fleet does not know which key in %s is yours, because you are not logged in", file)
+		}
+		_, err := host.WriteFile(ctx, file, []byte(cmp.Or(rest, "\n")), 0o600, false)
+		return false, "removed the keys of " + people + " from " + file, err
+	})
+}
+
+// ownKeys returns the fingerprints of the caller's keys.
+func (e *Env) ownKeys() []string {
+	if e.Links == nil || e.Links.Login().Key() == "" {
+		return nil
+	}
+	own := []string{e.Links.Login().Key()}
+	if v := e.Links.Team(); v != nil {
+		if me, key := v.Holder(own[0]); key != nil {
+			for _, other := range me.Keys {
+				own = append(own, other.Fingerprint)
+			}
+		}
+	}
+	return own
+}
