@@ -92,7 +92,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 	for _, m := range deleted {
 		if next, found := successorOf(plane, m); found {
 			replaced[m.ID] = replaced[m.ID] || links[m.ID].Host == next.Host
-			unlinkErr = cmp.Or(unlinkErr, offerFreedName(plane, next))
+			unlinkErr = cmp.Or(unlinkErr, offerFreedName(plane, links[m.ID], next))
 		}
 	}
 	if !c.WantsJSON() {
@@ -249,11 +249,17 @@ func successorOf(p *operator.Plane, deleted lookup.Machine) (next operator.Link,
 	return next, found && deleted.Name != "" && next.Machine != deleted.ID
 }
 
-// offerFreedName saves a link again if its machine has no name in the team, because the deleted machine had that name.
-func offerFreedName(p *operator.Plane, l operator.Link) error {
-	entry, err := p.Entries().Get(l.Machine)
+// offerFreedName names a machine that has no name in the team, because a deleted machine had that name. The name is confirmed
+// if the deleted machine had it confirmed, at the same SSH destination.
+func offerFreedName(p *operator.Plane, deleted, next operator.Link) error {
+	entry, err := p.Entries().Get(next.Machine)
 	if err != nil || entry.ID == "" || entry.Name != "" {
 		return err
 	}
-	return p.Changes().Note(operator.TeamChange{Kind: operator.ChangeLink, Subject: l.Machine})
+	old, _ := p.Entries().Get(deleted.Machine) // the entries have just been read
+	isReinstall := deleted.Host == next.Host && slices.Equal(deleted.SSHArgs, next.SSHArgs)
+	if isReinstall && old.Name == next.Name && !old.HasOwnName() {
+		return p.Changes().NoteName(next.Machine, next.Name)
+	}
+	return p.Changes().Note(operator.TeamChange{Kind: operator.ChangeLink, Subject: next.Machine})
 }
