@@ -2,6 +2,7 @@ package team
 
 import (
 	"context"
+	"slices"
 
 	"golang.org/x/crypto/ssh"
 
@@ -66,7 +67,10 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if invited.Directory != nil {
-		opts.chooseLoginKey(c, nil)
+		// Older invitations do not name their key, and the depot has yet to give the directory.
+		opts.chooseLoginKey(c, func(fingerprint string) bool {
+			return len(invited.SSHKeys) == 0 || slices.Contains(invited.SSHKeys, fingerprint)
+		})
 		if err := opts.login.FetchDirectory(ctx, c, dir); err != nil {
 			return err
 		}
@@ -119,9 +123,8 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	return printTeam(c, p, next)
 }
 
-// chooseLoginKey takes the first key of -i that the team has, unless --key names one. "v" is nil while the depot has yet to
-// give the directory; the first key that can sign counts then.
-func (opts *useOptions) chooseLoginKey(c *command.Call, v *teamdir.View) {
+// chooseLoginKey takes the first key of -i that can sign and fits, unless --key names one.
+func (opts *useOptions) chooseLoginKey(c *command.Call, fits func(fingerprint string) bool) {
 	for _, file := range opts.ssh.Identities {
 		if opts.login.KeyFile != "" {
 			return
@@ -131,9 +134,7 @@ func (opts *useOptions) chooseLoginKey(c *command.Call, v *teamdir.View) {
 			continue // it may serve only for machines
 		}
 		done()
-		if v == nil {
-			opts.login.KeyFile = file
-		} else if _, key := v.Holder(ssh.FingerprintSHA256(signer.PublicKey())); key != nil {
+		if fits(ssh.FingerprintSHA256(signer.PublicKey())) {
 			opts.login.KeyFile = file
 		}
 	}
@@ -162,7 +163,10 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, p) {
 		return p, nil
 	}
-	opts.chooseLoginKey(c, v)
+	opts.chooseLoginKey(c, func(fingerprint string) bool {
+		_, key := v.Holder(fingerprint)
+		return key != nil
+	})
 	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {
 		return nil, err
 	}
