@@ -75,6 +75,8 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 		visit := missing.Steps()[0]
 		visit.Text = "only if that does not help, " + visit.Text
 		missing = missing.WithSteps(remedy.Fix("ask the person who admitted the machine to run", "team", "save", "--all"), visit)
+	} else if reports, _ := c.Client.Signers(ctx, []string{m.ID}); reports[m.ID].Team != nil { // without an answer, the visit remains
+		missing = missing.WithSteps(remedy.Look("the machine's team has the address; to see how this computer joins it", "overview")).AddSteps(missing.Steps()...)
 	}
 	return order.Address{}, c.Plane.Membership().OrPull(missing)
 }
