@@ -13,7 +13,7 @@ import (
 func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	t.Parallel()
 	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", w.dir+"/team")
@@ -39,7 +39,7 @@ func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	w.screen(&meeting.screen, "(dana)")
 
 	w.must("fleet", "team", "sync", "--yes", "--authorized-keys")
-	route("bastion")
+	route("erin@bastion")
 	w.fails(255, "fleet trust --all --trust unchanged", "exec", "web", "--", "true")
 	w.must("fleet", "trust", "--all", "--trust", "unchanged")
 
