@@ -125,6 +125,9 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 	if err != nil {
 		return "", err
 	}
+	if team.IsOfOtherPlane(factory.Of(c).Dirs, p, dir) {
+		dir = p.TeamDirBeside(dir)
+	}
 	if c.Interactive() {
 		agreed, err := c.Confirm(ctx, fmt.Sprintf("Releases and images need a team, also a team of one. Start it in %s (yes/no)? ", dir))
 		if agreed || err != nil {

@@ -2,6 +2,7 @@ package people
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,15 +14,16 @@ import (
 // whoamiDoc adds to the plane's answer what only this computer knows.
 type whoamiDoc struct {
 	wire.Whoami
-	IdentityFrom string `json:"identity_from,omitempty"`
-	KeyFrom      string `json:"key_from,omitempty"`
+	IdentityFrom string   `json:"identity_from,omitempty"`
+	KeyFrom      string   `json:"key_from,omitempty"`
+	OtherPlanes  []string `json:"other_planes,omitempty"`
 }
 
 func whoamiCommand() *command.Command {
 	return &command.Command{
 		Name:    "whoami",
 		Summary: "show who you are at the plane",
-		Help:    "Standard error names your key, and says where the identity and the key come from.",
+		Help:    "Standard error names your key, and says where the identity and the key come from. It also lists the other planes that this computer knows.",
 		Flags:   command.JSONFlags(false),
 		Run:     runWhoami,
 	}
@@ -39,9 +41,10 @@ func runWhoami(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	identityFrom, keyFrom := f.Origins(p)
+	others := slices.DeleteFunc(f.Dirs.KnownPlanes(), func(url string) bool { return url == p.URL() })
 	if c.WantsJSON() {
 		who.Schema = wire.SchemaWhoami
-		return c.Print(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom})
+		return c.Print(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom, OtherPlanes: others})
 	}
 	rights := who.Role
 	if len(who.Scopes) > 0 {
@@ -55,6 +58,9 @@ func runWhoami(ctx context.Context, c *command.Call) error {
 	c.Notef("identity from %s", identityFrom)
 	if who.Key != "" && keyFrom != "" {
 		c.Notef("key %s from %s", who.Key, keyFrom)
+	}
+	if len(others) > 0 {
+		c.Notef("other planes, for --plane: %s", strings.Join(others, ", "))
 	}
 	return err
 }

@@ -80,6 +80,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 	}
 	if !c.WantsJSON() {
 		c.Notef("--on chooses: %s", foldNames(names))
+		c.Notef("--on limits what the key can do, and hides nothing: it still sees all machines")
 	}
 	return keys, nil
 }

@@ -36,7 +36,7 @@ func GlobalsOf(c *command.Call) Globals {
 
 func (g *Globals) flags() command.Flags {
 	return command.Flags{
-		command.String(&g.Plane, PlaneFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
+		command.String(&g.Plane, PlaneFlag, "", "`URL` of the plane, or the host name of a known one (default: the plane of the last login)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
 		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
 		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE").SetOutsideConfig(&g.TokenGiven),
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: that of fleet team use)").Env("FLEET_TEAM"),

@@ -25,7 +25,7 @@ func (f *Factory) Plane() (*operator.Plane, error) {
 
 // Selection returns the plane that the flags and settings name. Commands that start or join a team open it without a team.
 func (f *Factory) Selection() operator.Selection {
-	return operator.Selection{URL: f.globals.Plane, Pin: f.globals.CAPin, HasToken: f.Identity.HasToken()}
+	return operator.Selection{URL: f.Dirs.ResolvePlane(f.globals.Plane), Pin: f.globals.CAPin, HasToken: f.Identity.HasToken()}
 }
 
 // SelectPlane makes the rest of the command use the plane at this URL. No other goroutine may be using the factory.

@@ -98,8 +98,11 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		}
 		url = strings.TrimSpace(string(b))
 	}
-	url, err := NormalURL(url)
+	url, err := NormalURL(d.ResolvePlane(url))
 	if err != nil {
+		if known := d.KnownPlanes(); len(known) > 0 {
+			err = fault.Of(err).WithHint("this computer knows %s", strings.Join(known, ", "))
+		}
 		return nil, err
 	}
 	dir, err := d.planeDir(url)

@@ -88,6 +88,10 @@ func checkNewTeam(s Session, dir string) error {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithSteps(remedy.Fix("", "login", s.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
+		if IsOfOtherPlane(s.Dirs, s.Plane, dir) {
+			return fault.New(fault.Refused, "exists", "%s already has a team, for another plane", dir).
+				WithSteps(remedy.Fix("each plane needs its own directory", "team", "init", s.Plane.TeamDirBeside(dir), "--plane", s.Plane.URL()))
+		}
 		return fault.New(fault.Refused, "exists", "%s already has a team", dir).WithSteps(remedy.Fix("to join it, run", "team", "use", dir))
 	}
 	return CheckOneTeam(s.Dirs, s.Plane, dir, "")
@@ -116,4 +120,11 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}
 	return pin, nil
+}
+
+// IsOfOtherPlane reports whether this computer uses a directory for the team of another plane than p.
+func IsOfOtherPlane(dirs operator.Dirs, p *operator.Plane, dir string) bool {
+	own, ownErr := p.Membership().Choice()
+	users, usersErr := dirs.PlanesOfTeam(dir, nil)
+	return ownErr == nil && usersErr == nil && own.Dir != dir && len(users) > 0
 }
