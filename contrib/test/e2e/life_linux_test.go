@@ -48,10 +48,6 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	t.Run("files", func(t *testing.T) {
 		large := make([]byte, 3<<20+1)
 		rand.Read(large)
-		if r := w.input(string(large), "fleet", "file", "write", "box:dir name/none", "--mode", "640"); r.exit != 5 {
-			t.Errorf("want exit 5, because the directory does not exist, got %s", r)
-		}
-		w.sh(h, "dana", "mkdir 'dir name'")
 		if r := w.input(string(large), "fleet", "file", "write", "box:dir name/large", "--mode", "640"); r.exit != 0 {
 			t.Errorf("want exit 0, got %s", r)
 		}

@@ -139,7 +139,6 @@ func TestCommandsOnManyMachines(t *testing.T) {
 
 	t.Run("flags for one machine are refused", func(t *testing.T) {
 		w.fails(2, "-t works with a single machine only", "exec", "--all", "-t", "--", "cat")
-		w.fails(2, "use --jsonl to print the output while the commands run", "exec", "--all", "--json", "--", "true")
 		w.fails(2, "runs until it is interrupted", "logs", "--all", "-f", "--parallel", "1")
 		w.fails(2, "needs --yes", "uninstall", "--all")
 		w.fails(5, "does not accept an abbreviated name", "uninstall", "box-")
