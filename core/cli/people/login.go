@@ -265,7 +265,9 @@ func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Clien
 
 // planeURL returns the URL of the plane to log in to.
 func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (string, error) {
-	given, selected := opts.url, cmdflags.GlobalsOf(c).Plane
+	dirs := factory.Of(c).Dirs
+	given := dirs.ResolvePlane(opts.url)
+	selected := dirs.ResolvePlane(cmdflags.GlobalsOf(c).Plane)
 	switch {
 	case given != "" && selected != "" && cmdflags.GlobalsOf(c).PlaneGiven:
 		a, err := operator.NormalURL(given)

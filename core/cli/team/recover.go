@@ -75,7 +75,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *command.Call) error {
 	if err := recovery.Join(ctx, factory.TeamSession(c, p, "")); err != nil {
 		return err
 	}
-	return printTeam(c, p, "This computer has the team. If somebody else may have your earlier computer, replace your SSH key.")
+	return printTeam(c, p, "This computer has the team. If somebody else may have your earlier computer, do not use replace-key; see \"A laptop is lost\" in the guide to teams.")
 }
 
 // fetch gets the team's directory. It needs no login.

@@ -49,7 +49,7 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	facts := depotFacts{current: depotOf(&t.Accepted.View)}
 	joinedFile := filepath.Join(state, joinedDepotFile)
 	_ = durable.ReadJSON(joinedFile, &facts.joined) // a damaged file must not stop a removal
-	if own != nil {
+	if own != nil && !t.isOtherPlanes(*own) {
 		facts.own = *own
 	} else if !operator.Exists(joinedFile) { // an older fleet has joined the team
 		facts.joined, choice.knownSince = t.earliestDepot(state)
@@ -57,6 +57,11 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	choice.before = facts.current
 	choice.after = facts.trusted()
 	return choice, nil
+}
+
+// isOtherPlanes reports whether the person may have chosen a depot for another plane. All planes share that choice.
+func (t *Editor) isOtherPlanes(own depot.Location) bool {
+	return own != depotOf(&t.Accepted.View) && len(t.session.Dirs.KnownPlanes()) > 1
 }
 
 func depotOf(v *teamdir.View) depot.Location {

@@ -50,6 +50,9 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	if !v.Mode().InDepot() {
 		return invited, nil
 	}
+	if err := passOnDecline(ctx, s, name); err != nil {
+		return invited, err
+	}
 	invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
 	editor, err := Edit(ctx, s)
 	if err != nil {

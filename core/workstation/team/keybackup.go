@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -23,6 +24,8 @@ import (
 const (
 	// declinedFile exists in a team's state if the person wants no key backup.
 	declinedFile = "no-key-backup"
+	// declineSeenFile exists once this computer has said that the depot has the mark of another computer.
+	declineSeenFile = "key-backup-off"
 	// declinedMark takes the backup's place in the depot, so that her other computers store none either.
 	declinedMark = "declined"
 )
@@ -51,6 +54,14 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 		declinedAtDepot: string(m.Envelope()) == declinedMark,
 		exists:          backup != nil,
 		isCurrent:       backup != nil && backup.Key == v.Chain.Key,
+	}
+	// Any member can write the mark, so it must not end a backup silently.
+	seen := filepath.Join(filepath.Dir(m.Ledger), declineSeenFile)
+	if facts.exists {
+		os.Remove(seen)
+	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedHere && !operator.Exists(seen) {
+		s.Notef("fleet: another computer has turned your key backup off; to turn it on: fleet team backup")
+		durable.WriteFile(seen, nil, 0o600) // otherwise the next command says it again
 	}
 	var err error
 	switch facts.action() {
@@ -168,6 +179,16 @@ func DeclineKeyBackup(ctx context.Context, s Session) error {
 	}
 	defer m.Close()
 	return exchangeFault(m.clearKeyBackups(ctx, s, declinedMark))
+}
+
+// passOnDecline keeps a person's next computer from storing the backup that she has declined on this one.
+func passOnDecline(ctx context.Context, s Session, invited string) error {
+	v := s.Plane.Team()
+	state, err := s.Dirs.TeamState(v.List.Team)
+	if err != nil || invited != v.SignerName(s.Plane.Login().Key()) || !operator.Exists(filepath.Join(state, declinedFile)) {
+		return err
+	}
+	return DeclineKeyBackup(ctx, s)
 }
 
 // currentMirror returns a mirror after an exchange.
