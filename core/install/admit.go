@@ -40,7 +40,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	fresh := secret.New("fm_")
 	request := wire.AdmitRequest{
 		InstallationDigest: op.inst.Id.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
-		Name: cmp.Or(op.opts.Name, op.opts.typedName()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
+		Name: cmp.Or(op.opts.Name, op.opts.TypedName()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
 	}
 	a, err := op.env.Plane.Admit(ctx, request)
 	// A machine that moves back from another plane may still have an old record at this plane, but no longer has the
@@ -150,9 +150,9 @@ func (op *installer) withReturnHint(cause error) error {
 	return steps.AddHint(cause, "the machine has left its old plane; to move it back, run: "+op.inst.Conn.Destination().Command("install", "--replace", "--plane", op.leaves))
 }
 
-// typedName returns the name for a new machine if the person has typed its host as one word, such as web01, and otherwise "".
+// TypedName returns the name for a new machine if the person has typed its host as one word, such as web01, and otherwise "".
 // A host with a dot can be an address, which the plane must not learn. A host with a port can stand for many machines.
-func (o Options) typedName() string {
+func (o Options) TypedName() string {
 	host := strings.TrimPrefix(o.Host, "ssh://")
 	host = host[strings.LastIndex(host, "@")+1:]
 	if strings.ContainsAny(host, ".:") || o.SSH.Port != 0 || host == "localhost" || naming.CheckName(host) != nil {

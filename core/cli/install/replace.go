@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -102,7 +103,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 func (r replacer) precedes(old ask.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
-	takesIdleName := o.Name == m.Name && !install.Running(old.Machine)
+	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)
 	l := old.Link
 	switch {
 	case l == nil || o.Host == "":

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
-var signersSpec = fanout.Spec{Does: "read or change its signers", Linked: true}
+var signersSpec = fanout.Spec{Does: "read or change its signers", Linked: true, NeedsPlane: true}
 
 // Command returns fleet signers.
 func Command(b env.Build) *command.Command {

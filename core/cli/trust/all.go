@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // trustLinks confirms the host keys of the links whose routes have no pin. It replaces no pin. It takes one host at a time,
@@ -29,8 +30,12 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *command
 		return err
 	}
 	failed := 0
+	var moved []operator.Link
 	for _, l := range links {
-		err := trustLink(ctx, e, l, by)
+		isNew, err := trustLink(ctx, e, l, by)
+		if isNew {
+			moved = append(moved, l)
+		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -40,28 +45,53 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *command
 		}
 	}
 	c.Notef("%d of %d links have a pin", len(links)-failed, len(links))
+	if err := shareRoutes(ctx, c, p, moved); err != nil {
+		return err
+	}
 	if failed > 0 {
 		return &command.Exit{Status: fault.Partial}
 	}
 	return nil
 }
 
-func trustLink(ctx context.Context, e *env.Env, l operator.Link, by ssh.Confirmation) error {
+// trustLink also reports whether the team lacks the route.
+func trustLink(ctx context.Context, e *env.Env, l operator.Link, by ssh.Confirmation) (isNew bool, _ error) {
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
 	if err != nil {
-		return err
+		return false, err
 	}
 	h := factory.HostArgument{Destination: l.Host, Flags: flags}
 	place, err := placeOf(ctx, e, h)
 	if err != nil {
-		return err
+		return false, err
 	}
-	if pins, err := e.Pins.Pins(place); err != nil || len(pins) > 0 {
-		return err
+	pins, err := e.Pins.Pins(place)
+	if err == nil && len(pins) == 0 {
+		err = trustHost(ctx, e, h, by)
 	}
-	if err := trustHost(ctx, e, h, by); err != nil {
-		return err
+	if err != nil {
+		return false, err
 	}
-	// The team has the route as it was resolved earlier, and colleagues would keep using that.
-	return factory.Of(e.Call).NoteForTeam(operator.TeamChange{Kind: operator.ChangeLink, Subject: l.Machine})
+	shared, err := e.Pins.TeamPins(place)
+	return len(shared) == 0, err
+}
+
+// shareRoutes gives the team the present routes of links. Colleagues would otherwise keep using the old jump host.
+func shareRoutes(ctx context.Context, c *command.Call, p *operator.Plane, links []operator.Link) error {
+	if p.Team() == nil || len(links) == 0 {
+		return nil
+	}
+	var names []string
+	var changes []operator.TeamChange
+	for _, l := range links {
+		names = append(names, l.Name)
+		changes = append(changes, operator.TeamChange{Kind: operator.ChangeLink, Subject: l.Machine})
+	}
+	c.Notef("your routes replace the team's routes to %s", view.Names(names))
+	if c.Interactive() {
+		if agreed, err := c.Confirm(ctx, "Share them (yes/no)? "); !agreed {
+			return err
+		}
+	}
+	return p.Changes().Note(changes...)
 }

@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"sort"
 	"strings"
 	"sync"
@@ -144,16 +143,19 @@ func (s *Store) OwnPins(p Server) ([]Pin, error) {
 	return pinsOf(f.Entries, p), err
 }
 
-// PinnedOnOtherRoute reports whether a key is pinned for the same host and port, behind other jump hosts or none.
-func (s *Store) PinnedOnOtherRoute(p Server, key ssh.PublicKey) bool {
+// PinnedOnOtherRoute reports whether a key is pinned for the same host and port, behind other jump hosts or none. All such
+// routes must agree, because one may have a key that was replaced since, or lead to another site's host with that address.
+func (s *Store) PinnedOnOtherRoute(p Server, key ssh.PublicKey) (pinned bool) {
 	entries, _ := s.List() // the connection has reported an error
-	return slices.ContainsFunc(entries, func(e Entry) bool {
+	for _, e := range entries {
 		if e.Name != p.Name || e.Chain == p.Chain {
+			continue
+		}
+		if pinned, _ = Check(p, e.Keys, key); !pinned {
 			return false
 		}
-		pinned, _ := Check(p, e.Keys, key)
-		return pinned
-	})
+	}
+	return pinned
 }
 
 // PinOf returns the pin for a key.

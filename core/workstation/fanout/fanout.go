@@ -50,6 +50,8 @@ type Spec struct {
 	Trailing func(arg string) bool
 	// Linked means that the command needs a link to the machine.
 	Linked bool
+	// NeedsPlane means that the command must miss no machine, so it does not select from the links while the plane is down.
+	NeedsPlane bool
 	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
 	// a selector requires --yes.
 	Destructive bool

@@ -2,11 +2,13 @@ package fanout
 
 import (
 	"cmp"
+	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
@@ -15,6 +17,7 @@ import (
 // listedLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
 // if only the plane can answer, or if nothing matches.
 func (s *Selection) listedLocally(c *command.Call, outage *fault.Error) ([]lookup.Machine, error) {
+	factory.Of(c).FetchTeam() // a colleague may have changed labels
 	p, err := factory.Of(c).Plane()
 	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
 		return nil, outage
@@ -35,17 +38,28 @@ func (s *Selection) listedLocally(c *command.Call, outage *fault.Error) ([]looku
 	}
 	names := planeclient.NewNameSet(s.words.Patterns)
 	var machines []lookup.Machine
+	var unlabeled []string
 	for id, m := range known {
 		hasName := len(s.words.Patterns) == 0 || names.Has(m.Name, id)
 		// Without signed labels, env!=prod would select a machine whose labels only the plane has.
 		hasLabels := s.filter.Selector == "" || (labels[id] != nil && matches(labels[id]))
 		if hasName && hasLabels {
 			machines = append(machines, m)
+		} else if hasName && labels[id] == nil {
+			unlabeled = append(unlabeled, m.Label())
+		}
+	}
+	for _, pattern := range s.words.Patterns {
+		if !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(pattern, m.Name) }) {
+			return nil, outage
 		}
 	}
 	if len(machines) == 0 {
 		return nil, outage
 	}
 	c.Notef("fleet: the plane is unreachable, so fleet selects from this computer's links and signed labels: %s", view.Count(len(machines), "machine", "machines"))
+	if len(unlabeled) > 0 {
+		c.Notef("left out, because they have no signed labels: %s", Counted(unlabeled))
+	}
 	return machines, nil
 }

@@ -237,7 +237,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machi
 		return nil, nil
 	}
 	machines, err := s.listedByPlane(ctx, c, filter)
-	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive
+	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive && !s.Spec.NeedsPlane
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && needsOnlySSH {
 		return s.listedLocally(c, f)
 	}

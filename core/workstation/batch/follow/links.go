@@ -42,6 +42,8 @@ const (
 type Links struct {
 	// OnlyWay means that output cannot come from a depot. It must be set before the first use.
 	OnlyWay bool
+	// NoUpload has the IDs of the machines whose output is only on themselves. It must be set before the first use.
+	NoUpload map[string]bool
 
 	via        reach.Reach
 	connecting chan struct{} // limits the connections that are being opened
@@ -111,7 +113,7 @@ const refusalCountsFor = 24 * time.Hour
 
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *Links) checkWorthTrying(one *fanout.One) error {
-	if l.OnlyWay || one.Link == nil {
+	if l.OnlyWay || l.NoUpload[one.ID] || one.Link == nil {
 		return nil
 	}
 	p, err := factory.Of(one.Call).Plane()

@@ -105,6 +105,9 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 	}
 	links := follow.NewLinks(o.via)
 	links.OnlyWay = uploaded == nil
+	if uploaded != nil {
+		links.NoUpload = uploaded.Skip
+	}
 	defer links.Close()
 	watch.Source = follow.Outputs{Plane: o.Results, Links: links, Depot: uploaded}
 	watch.SuggestDepot = uploaded == nil
