@@ -202,8 +202,11 @@ func (s *eachSet) source(ctx context.Context) batch.EachSource {
 
 func (s *eachSet) errNoEntry(name string) error {
 	nearMiss := batch.NearMiss(name, slices.Sorted(maps.Keys(s.entries)))
-	return fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).
-		WithSteps(remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder())
+	step := remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder()
+	if s.Entries > s.release.head() { // this command publishes the set, so a sync may find no version
+		step = remedy.Fix("add a file with the machine's name to the directory of --each, and publish again")
+	}
+	return fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).WithSteps(step)
 }
 
 // copyForAdmission returns the copy that a member sealed before the machine joined. A job cannot seal a new copy.
