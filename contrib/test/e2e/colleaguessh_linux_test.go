@@ -44,7 +44,7 @@ func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	w.must("fleet", "trust", "--all", "--trust", "unchanged")
 
 	w.endPlane(syscall.SIGKILL)
-	for _, selector := range []string{"--all", "w*", "-l=role=web"} {
+	for _, selector := range []string{"--all", "w*", "--selector=role=web"} {
 		w.shows("the plane is unreachable\nweb: on", "exec", selector, "--", "echo", "on")
 	}
 	w.startPlane()
