@@ -120,7 +120,7 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 		return err
 	}
 	if bucket, isBucket := d.Storage.(*s3.Bucket); isBucket {
-		if advice := bucket.LifecycleAdvice(ctx); advice != "" {
+		for _, advice := range bucket.LifecycleAdvice(ctx) {
 			c.Notef("fleet: warning: %s", advice)
 		}
 	}

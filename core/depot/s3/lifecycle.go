@@ -5,6 +5,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -19,19 +20,42 @@ const expireDays = 14
 
 // lifecycleRule is a rule in the answer to GetBucketLifecycleConfiguration. It has its prefix in one of three places.
 type lifecycleRule struct {
-	Status       string
-	Prefix       string
-	FilterPrefix string     `xml:"Filter>Prefix"`
-	AndPrefix    string     `xml:"Filter>And>Prefix"`
-	Tags         []struct{} `xml:"Filter>Tag"`
-	AndTags      []struct{} `xml:"Filter>And>Tag"`
-	Days         int        `xml:"Expiration>Days"`
-	Date         string     `xml:"Expiration>Date"`
+	Status         string
+	Prefix         string
+	FilterPrefix   string       `xml:"Filter>Prefix"`
+	AndPrefix      string       `xml:"Filter>And>Prefix"`
+	Tags           []struct{}   `xml:"Filter>Tag"`
+	AndTags        []struct{}   `xml:"Filter>And>Tag"`
+	Days           int          `xml:"Expiration>Days"`
+	Date           string       `xml:"Expiration>Date"`
+	NoncurrentDays int          `xml:"NoncurrentVersionExpiration>NoncurrentDays"`
+	Transitions    []transition `xml:"Transition"`
+}
+
+type transition struct {
+	Days         int
+	StorageClass string
 }
 
 func (r lifecycleRule) prefix() string { return r.Prefix + r.FilterPrefix + r.AndPrefix }
 
-// parseRules returns the rules that can delete an object of fleet, which has no tags.
+func (r lifecycleRule) deletes() bool { return r.Days != 0 || r.Date != "" }
+
+// archivesWithin reports whether the rule moves younger objects to a class that needs a restore before each download.
+func (r lifecycleRule) archivesWithin(days int) bool {
+	return slices.ContainsFunc(r.Transitions, func(t transition) bool {
+		return t.Days < days && (t.StorageClass == "GLACIER" || t.StorageClass == "DEEP_ARCHIVE")
+	})
+}
+
+// coversAll reports whether the rule applies to all keys with a prefix.
+func (r lifecycleRule) coversAll(prefix string) bool { return strings.HasPrefix(prefix, r.prefix()) }
+
+func (r lifecycleRule) coversSome(prefix string) bool {
+	return r.coversAll(prefix) || strings.HasPrefix(r.prefix(), prefix)
+}
+
+// parseRules returns the rules that can apply to an object of fleet, which has no tags.
 func parseRules(text []byte) ([]lifecycleRule, error) {
 	var doc struct {
 		XMLName xml.Name `xml:"LifecycleConfiguration"`
@@ -41,7 +65,7 @@ func parseRules(text []byte) ([]lifecycleRule, error) {
 		return nil, errors.New("the answer is not a list of rules")
 	}
 	return slices.DeleteFunc(doc.Rule, func(r lifecycleRule) bool {
-		return r.Status != "Enabled" || len(r.Tags)+len(r.AndTags) > 0 || r.Days == 0 && r.Date == ""
+		return r.Status != "Enabled" || len(r.Tags)+len(r.AndTags) > 0
 	}), nil
 }
 
@@ -65,7 +89,7 @@ func (b *Bucket) lifecycle(ctx context.Context) ([]lifecycleRule, error) {
 // expires reports whether a rule is known to delete the objects whose keys begin with this text.
 func (b *Bucket) expires(ctx context.Context, key string) bool {
 	rules, _ := b.lifecycle(ctx) // many credentials may not read them
-	return slices.ContainsFunc(rules, func(r lifecycleRule) bool { return strings.HasPrefix(key, r.prefix()) })
+	return slices.ContainsFunc(rules, func(r lifecycleRule) bool { return r.deletes() && r.coversAll(key) })
 }
 
 func (b *Bucket) errRuleCoversShelf() error {
@@ -78,21 +102,65 @@ func (b *Bucket) wantedRule() string {
 	return fmt.Sprintf(`{"ID":"fleet","Status":"Enabled","Filter":{"Prefix":%q},"Expiration":{"Days":%d}}`, b.prefix(), expireDays)
 }
 
-// LifecycleAdvice returns what a person should change about the bucket's lifecycle rules, or "" if they are right.
-func (b *Bucket) LifecycleAdvice(ctx context.Context) string {
-	rules, err := b.lifecycle(ctx)
-	coversShelf := func(r lifecycleRule) bool {
-		return strings.HasPrefix(b.kept(), r.prefix()) || strings.HasPrefix(r.prefix(), b.kept())
+// LifecycleAdvice returns what a person should change about the bucket's lifecycle rules. It is empty if they are right.
+func (b *Bucket) LifecycleAdvice(ctx context.Context) (advice []string) {
+	prefixes := []string{b.prefix(), b.kept()}
+	if b.place.Prefix == "" {
+		prefixes = prefixes[:1]
+		advice = append(advice, fmt.Sprintf("without a prefix, a lifecycle rule for old output would also delete releases, so this depot takes none; for releases, use s3://%s/fleet", b.place.Bucket))
 	}
+	rules, err := b.lifecycle(ctx)
 	switch {
 	case b.place.Prefix == "":
-		return fmt.Sprintf("without a prefix, a lifecycle rule for old output would also delete releases, so this depot takes none; for releases, use s3://%s/fleet", b.place.Bucket)
 	case err != nil:
-		return fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; it needs this one, and none that covers %s: %s", err, b.kept(), b.wantedRule())
-	case slices.ContainsFunc(rules, coversShelf):
-		return fmt.Sprintf("a lifecycle rule of the bucket deletes the team's releases in %s; replace it with: %s", b.kept(), b.wantedRule())
+		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; it needs this one, and none that covers %s: %s", err, b.kept(), b.wantedRule()))
 	case !b.expires(ctx, b.prefix()):
-		return "nothing deletes old output; add this lifecycle rule to the bucket: " + b.wantedRule()
+		advice = append(advice, "nothing deletes old output; add this lifecycle rule to the bucket: "+b.wantedRule())
+	}
+	for _, r := range rules {
+		if harm := b.harmOf(r); harm != "" {
+			advice = append(advice, fmt.Sprintf("a lifecycle rule of the bucket %s; replace it with: %s", harm, b.wantedRule()))
+		}
+	}
+	if lacking := lackingVersionRules(rules, prefixes); len(lacking) > 0 && b.isVersioned(ctx) {
+		advice = append(advice, "the bucket keeps the versions of deleted objects, so deleting frees no space; it also needs: "+strings.Join(lacking, ","))
+	}
+	return advice
+}
+
+// harmOf says how a rule breaks the depot, or returns "".
+func (b *Bucket) harmOf(r lifecycleRule) string {
+	onReleases := b.place.Prefix != "" && r.coversSome(b.kept())
+	onOutput := r.coversSome(b.prefix())
+	switch {
+	case onReleases && r.deletes():
+		return "deletes the team's releases in " + b.kept()
+	case onReleases && r.archivesWithin(math.MaxInt):
+		return "archives the team's releases in " + b.kept() + ", so that machines cannot download them"
+	case onOutput && r.archivesWithin(expireDays):
+		return "archives files and output while they are needed, so that nobody can download them"
+	case onOutput && r.deletes() && r.Days < expireDays:
+		return fmt.Sprintf("deletes files and output before they are %d days old, while orders can still need them", expireDays)
 	}
 	return ""
+}
+
+// lackingVersionRules returns the rules that a versioned bucket needs besides its own. They delete no current object.
+func lackingVersionRules(rules []lifecycleRule, prefixes []string) (lacking []string) {
+	const format = `{"ID":%q,"Status":"Enabled","Filter":{"Prefix":%q},"NoncurrentVersionExpiration":{"NoncurrentDays":7},"Expiration":{"ExpiredObjectDeleteMarker":true}}`
+	for _, prefix := range prefixes {
+		if !slices.ContainsFunc(rules, func(r lifecycleRule) bool { return r.NoncurrentDays > 0 && r.coversAll(prefix) }) {
+			lacking = append(lacking, fmt.Sprintf(format, prefix+"versions", prefix))
+		}
+	}
+	return lacking
+}
+
+// isVersioned reports whether the bucket is known to keep versions. A suspended bucket keeps those that it has.
+func (b *Bucket) isVersioned(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	defer cancel()
+	_, text, err := shelf{bucket: b}.sendWithoutBody(ctx, http.MethodGet, "", url.Values{"versioning": {""}})
+	var doc struct{ Status string }
+	return err == nil && xml.Unmarshal(text, &doc) == nil && (doc.Status == "Enabled" || doc.Status == "Suspended")
 }

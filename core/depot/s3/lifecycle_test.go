@@ -33,7 +33,7 @@ func TestBucketsOwnRulesAreRead(t *testing.T) {
 			}
 			store.ServeHTTP(w, r)
 		}), "bucket")
-		if advice := b.LifecycleAdvice(t.Context()); strings.Contains(advice, `"Filter":{"Prefix":"fleet/"}`) != want.advice {
+		if advice := strings.Join(b.LifecycleAdvice(t.Context()), "\n"); strings.Contains(advice, `"Filter":{"Prefix":"fleet/"}`) != want.advice {
 			t.Errorf("%s: got the advice %q", rule, advice)
 		}
 		shelf := b.Shelf("team")
@@ -42,6 +42,36 @@ func TestBucketsOwnRulesAreRead(t *testing.T) {
 		}
 		if want.refusal {
 			wantNames(t, shelf)
+		}
+	}
+}
+
+func TestAdviceNamesHarmfulRulesAndVersioning(t *testing.T) {
+	const right = "<Status>Enabled</Status><Prefix>fleet/</Prefix><Expiration><Days>14</Days></Expiration></Rule><Rule><Status>Enabled</Status>"
+	moves := func(days, class string) string {
+		return "<Transition><Days>" + days + "</Days><StorageClass>" + class + "</StorageClass></Transition>"
+	}
+	const dropsVersions = "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays></NoncurrentVersionExpiration>"
+	for _, c := range []struct{ rule, versioning, want string }{
+		{"<Prefix>fleet/</Prefix><Expiration><Days>1</Days></Expiration>", "", "before they are 14 days old"},
+		{moves("90", "DEEP_ARCHIVE"), "", "archives the team's releases"},
+		{"<Prefix>fleet/</Prefix>" + moves("1", "GLACIER"), "", "archives files and output"},
+		{"<Prefix>fleet/</Prefix>" + moves("30", "GLACIER"), "", ""},
+		{moves("1", "GLACIER_IR"), "", ""},
+		{"", "Enabled", `{"Prefix":"fleet/"},"NoncurrentVersionExpiration"`},
+		{"<Prefix>fleet/</Prefix>" + dropsVersions, "Suspended", `needs: {"ID":"fleet-kept/versions"`},
+		{dropsVersions, "Enabled", ""},
+	} {
+		b := openBehindTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Query().Has("versioning") {
+				io.WriteString(w, "<VersioningConfiguration><Status>"+c.versioning+"</Status></VersioningConfiguration>")
+			} else {
+				io.WriteString(w, rulesWith(right+c.rule))
+			}
+		}), "bucket")
+		advice := strings.Join(b.LifecycleAdvice(t.Context()), "\n")
+		if !strings.Contains(advice, c.want) || (advice == "") != (c.want == "") {
+			t.Errorf("%+v: got %q", c, advice)
 		}
 	}
 }
