@@ -1,0 +1,213 @@
+package patch
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/klauspost/compress/zstd"
+
+	"fleet.example/fleet/core/depot/parcel"
+)
+
+const (
+	// blockSize is the unit in which Make compares two files at the same position.
+	blockSize = 4 << 10
+	tarBlock  = 512
+)
+
+// ErrTooDifferent means that a patch would have more than half the size of its archive.
+var ErrTooDifferent = errors.New("a patch would save less than half")
+
+// Make writes the patch that turns the base into the target.
+func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) error {
+	baseEntries, err := entriesOf(base)
+	if err != nil {
+		return err
+	}
+	byPath := map[string]span{}
+	for _, e := range baseEntries {
+		byPath[e.path] = e.span
+	}
+	entries, err := entriesOf(target)
+	if err != nil {
+		return err
+	}
+	m := &maker{patch: patch, base: base, target: target, budget: target.Size() / 2,
+		before: make([]byte, maxNew), after: make([]byte, maxNew), dictionary: make([]byte, maxDictionary)}
+	m.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithWindowSize(zstdWindow))
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		for at := int64(0); at < e.Length; at += maxNew {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			if err := m.add(byPath[e.path], e.span, at); err != nil {
+				return err
+			}
+		}
+	}
+	return m.writePiece()
+}
+
+// entry is the range of one path in an archive, with its header and padding.
+type entry struct {
+	path string
+	span
+}
+
+// entriesOf returns entries that cover the whole archive. The last entry is the end marker, and has no path.
+func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
+	source := io.NewSectionReader(archive, 0, archive.Size())
+	reader := tar.NewReader(source)
+	var start int64
+	for len(entries) <= parcel.MaxEntries {
+		h, err := reader.Next()
+		if err == io.EOF {
+			return append(entries, entry{span: span{start, max(archive.Size()-start, 0)}}), nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		content, _ := source.Seek(0, io.SeekCurrent) // cannot fail
+		if h.Size < 0 || h.Size > archive.Size()-content || content < start {
+			return nil, tar.ErrHeader
+		}
+		end := content + (h.Size+tarBlock-1)/tarBlock*tarBlock
+		entries = append(entries, entry{h.Name, span{start, end - start}})
+		start = end
+	}
+	return nil, parcel.ErrTooLarge
+}
+
+// part returns what a span has between two positions, which count from its start.
+func (s span) part(from, to int64) span {
+	from = min(max(from, 0), s.Length)
+	return span{s.Offset + from, min(to, s.Length) - from}
+}
+
+// maker collects one piece at a time.
+type maker struct {
+	patch        io.Writer
+	base, target io.ReaderAt
+	budget       int64 // how many more bytes the patch may have
+	encoder      *zstd.Encoder
+
+	steps, windows []span
+	windowBytes    int64
+	added          []byte
+
+	before, after, dictionary []byte // buffers
+}
+
+// add describes up to maxNew bytes of an entry, from a position on. "old" is empty if the base lacks the path.
+func (m *maker) add(old, current span, at int64) error {
+	opposite := old.part(at, at+maxNew)
+	before, err := readSpan(m.before, m.base, opposite)
+	if err != nil {
+		return err
+	}
+	after, err := readSpan(m.after, m.target, current.part(at, at+maxNew))
+	if err != nil {
+		return err
+	}
+	var window span
+	changed := 0
+	if !bytes.Equal(before, after) {
+		window = old.part(at-margin, at+int64(len(after))+margin)
+		changed = len(after)
+	}
+	if !m.hasRoom(changed, window) {
+		if err := m.writePiece(); err != nil {
+			return err
+		}
+	}
+	if window.Length > 0 {
+		m.windows = append(m.windows, window)
+		m.windowBytes += window.Length
+	}
+	m.addBlocks(before, after, opposite.Offset)
+	return nil
+}
+
+func readSpan(buffer []byte, archive io.ReaderAt, s span) ([]byte, error) {
+	_, err := io.ReadFull(io.NewSectionReader(archive, s.Offset, s.Length), buffer[:s.Length])
+	return buffer[:s.Length], err
+}
+
+func (m *maker) hasRoom(newBytes int, window span) bool {
+	bytesFit := len(m.added)+newBytes <= maxNew && m.windowBytes+window.Length <= maxDictionary
+	spansFit := len(m.steps)+maxNew/blockSize <= maxSpans && len(m.windows) < maxSpans
+	return bytesFit && spansFit
+}
+
+// addBlocks takes each unchanged block from the base, where "before" begins at the offset.
+func (m *maker) addBlocks(before, after []byte, offset int64) {
+	for block := range slices.Chunk(after, blockSize) {
+		step := span{offset, int64(len(block))}
+		if !bytes.HasPrefix(before, block) {
+			step.Offset = fromFrame
+			m.added = append(m.added, block...)
+		}
+		m.addStep(step)
+		before = before[min(len(block), len(before)):]
+		offset += step.Length
+	}
+}
+
+func (m *maker) addStep(step span) {
+	if len(m.steps) > 0 {
+		last := &m.steps[len(m.steps)-1]
+		bothNew := last.Offset == fromFrame && step.Offset == fromFrame
+		adjacent := last.Offset != fromFrame && last.end() == step.Offset
+		if bothNew || adjacent {
+			last.Length += step.Length
+			return
+		}
+	}
+	m.steps = append(m.steps, step)
+}
+
+func (m *maker) writePiece() error {
+	frame, err := m.compress()
+	if err != nil {
+		return err
+	}
+	var piece bytes.Buffer // a write to it cannot fail
+	binary.Write(&piece, binary.BigEndian, header{uint32(len(m.steps)), uint32(len(m.windows)), uint32(len(frame))})
+	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.windows))
+	piece.Write(frame)
+	m.budget -= int64(piece.Len())
+	if m.budget < 0 {
+		return ErrTooDifferent
+	}
+	m.steps = nil
+	m.windows = nil
+	m.windowBytes = 0
+	m.added = m.added[:0]
+	_, err = piece.WriteTo(m.patch)
+	return err
+}
+
+// compress returns the frame of the piece.
+func (m *maker) compress() ([]byte, error) {
+	dictionary, err := readWindows(m.dictionary, m.base, m.windows)
+	if err != nil || len(m.added) == 0 {
+		return nil, err
+	}
+	var frame bytes.Buffer
+	if err := m.encoder.ResetWithOptions(&frame, zstd.WithEncoderDictRaw(dictionaryID, dictionary)); err != nil {
+		return nil, err
+	}
+	if _, err := m.encoder.Write(m.added); err != nil {
+		return nil, err
+	}
+	err = m.encoder.Close()
+	return frame.Bytes(), err
+}
