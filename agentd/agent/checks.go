@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -118,6 +119,10 @@ func (a *Agent) measure() (wire.Capacity, error) {
 	a.settleReleases()
 	a.facts.Read()
 	c, err := capacity.System(a.Dirs.Data)
+	if err == nil && c.DiskBytes < release.LowDisk {
+		release.FilesIn(a.Dirs.Data).MakeRoom(0)
+		c, err = capacity.System(a.Dirs.Data)
+	}
 	c.Sessions = a.sessions.Running()
 	if r := a.orders.Load(); r != nil && c.Sessions > 0 {
 		for _, e := range r.Journal.Orders() {

@@ -22,7 +22,7 @@ type withFacts struct {
 // ReportOrder implements order.Plane.
 func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
-		r.Warning = p.agent.warningOf(id)
+		p.agent.addFromSession(&r, id)
 		r.Facts = p.agent.facts.Fresh(factsWait)
 		r.Releases = ReportReleases(p.agent.releases, p.agent.health)
 		facts, _ := json.Marshal(r.Facts)
@@ -35,11 +35,11 @@ func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderRepor
 	return p.Plane.ReportOrder(ctx, id, r)
 }
 
-// warningOf returns the warning of an order that has ended. The session has it, because the journal's format is fixed.
-func (a *Agent) warningOf(id string) string {
+// addFromSession completes the result of an order. The session has these parts, because the journal's format is fixed.
+func (a *Agent) addFromSession(r *wire.OrderReport, id string) {
 	e, known := a.orders.Load().Journal.Lookup(order.Name{Machine: a.store.Machine(), ID: id})
-	if !known || e.Session == "" {
-		return ""
+	if known && e.Session != "" {
+		r.Warning = a.sessions.Warning(e.Session)
+		r.Download = a.sessions.Downloaded(e.Session)
 	}
-	return a.sessions.Warning(e.Session)
 }

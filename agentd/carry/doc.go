@@ -5,7 +5,8 @@
 // # Invariants
 //
 //  1. The command starts only after all files and scripts are on the disk, and each object has the hash that the signed
-//     order names. Otherwise the order ends with ExitNotRun. The time limit begins with the command.
+//     order names. Otherwise the order ends with ExitNotRun. The time limit begins with the command. A kept archive,
+//     and the result of a patch, count only if they have the hash of the order's whole archive.
 //  2. The command starts at most once. The undo starts at most three times, and only if the command may have started.
 //  3. An order with wire.Order.Phases has the exit code 0 only if its command has exited with 0, and the machine has
 //     then reached the plane, passed the verification and kept passing it for the soak, all without a boot or a sleep.

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/rmtree"
@@ -69,9 +69,6 @@ func (h *host) receive(ctx context.Context, dir string) error {
 		return err
 	}
 	defer rmtree.Remove(objects)
-	if err := fits(dir, max(p.Files.SizeBytes-sizeOfFiles(objects), 0)); err != nil {
-		return err
-	}
 	defer depot.CollectEarly()()
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	route.ClockLag = func() time.Duration { return h.clockLag(ctx) }
@@ -79,13 +76,19 @@ func (h *host) receive(ctx context.Context, dir string) error {
 	defer client.Close()
 	tell, stop := recordProgress(h.Dir, p.Files.SizeBytes)
 	defer stop()
-	archive, err := client.ReceiveFiles(ctx, p.Files, objects, tell)
-	if err != nil {
+	source := &archiveSource{host: h, files: p.Files, client: client, objects: objects, tell: tell}
+	if p.Keys != nil {
+		source.kept = release.FilesIn(string(p.Keys.Data))
+		if p.Keys.Release != nil {
+			source.release = p.Keys.Release.Name
+		}
+	}
+	if err := source.unpackInto(ctx, dir); err != nil {
 		return err
 	}
-	defer archive.Close()
-	_, err = parcel.Unpack(archive, dir, true)
-	return err
+	total := wire.OrderDownload{ReceivedBytes: source.downloaded, SizeBytes: p.Files.SizeBytes}
+	shim.WriteDownload(h.Dir, shim.DownloadedFile, total) // a failure costs only a report
+	return nil
 }
 
 func sizeOfFiles(dir string) (size int64) {
@@ -111,7 +114,7 @@ func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop
 			mu.Lock()
 			d := latest
 			mu.Unlock()
-			shim.WriteDownload(dir, d) // a failure costs only a report
+			shim.WriteDownload(dir, shim.ProgressFile, d) // a failure costs only a report
 		}
 	})
 	tell = func(d wire.OrderDownload) {

@@ -44,6 +44,7 @@
 //   - `login.json`: the variables and limits for orders.
 //   - `checks.d/`: the owner's health checks.
 //   - `releases.json`, `release-checks/`: the machine's version of each release, and the scripts that verify them.
+//   - `release-files/`: the archives of the current and previous versions. Removing them costs only a download.
 //   - `failing-checks`: the names of the health checks that have a warning.
 //   - `facts.d/`: the owner's facts.
 //   - `verified-plugins/`: verified copies of the probes, and notes on which files are verified.

@@ -1,4 +1,4 @@
-// Package release keeps the version that this machine has of each release, and the script that verifies it (R51). It must
+// Package release keeps the version that this machine has of each release, its files, and the script that verifies it (R51). It must
 // know neither the plane nor how sessions are created.
 //
 // # Invariants
@@ -10,7 +10,7 @@
 //
 // # Crashes
 //
-// Everything but the checks is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
+// Everything but the checks and Files is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
 // before its session is created. The session keeps its own result, so whichever agentd finds an attempt asks the session
 // and settles it. Settling is one write. If that write fails, the memory is right, and Settle tries again. A check is
 // removed only after a file that does not name it has been written.
@@ -23,6 +23,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -116,8 +117,11 @@ func (k *Keeper) load() error {
 	k.doc = document{valid(stored.Current), valid(stored.Attempts)}
 	k.starting = map[string]bool{}
 	k.publish()
+	k.files().keepOnly(func(name string) bool { return !k.doc.Current[name].Removes() || !k.doc.Attempts[name].Removes() })
 	return err
 }
+
+func (k *Keeper) files() Files { return FilesIn(filepath.Dir(k.File)) }
 
 func valid(stored map[string]Version) map[string]Version {
 	versions := map[string]Version{}
@@ -242,7 +246,8 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 		if k.starting[name] {
 			continue
 		}
-		switch fate(attempt.Session) {
+		ended := fate(attempt.Session)
+		switch ended {
 		case Undecided:
 			continue
 		case SucceededWithoutCheck:
@@ -252,6 +257,7 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 			k.doc.Current[name] = attempt
 			changed = true
 		}
+		k.files().settle(attempt, ended != Failed)
 		delete(k.doc.Attempts, name)
 		k.unsaved = true
 	}

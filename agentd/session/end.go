@@ -58,7 +58,7 @@ func (m *Manager) Outcome(id string) Outcome {
 		o.Survivors = shim.Marked(dir, shim.SurvivorsFile)
 		o.Phase = shim.ReadPhase(dir)
 		if o.Phase == wire.PhaseDownload {
-			o.Download = shim.ReadDownload(dir)
+			o.Download = shim.ReadDownload(dir, shim.ProgressFile)
 		}
 	case life == shim.Unclear:
 		o.State = wire.SessionUnclear
@@ -77,6 +77,14 @@ func (m *Manager) Outcome(id string) Outcome {
 func (m *Manager) Warning(id string) string {
 	result, _ := shim.ReadResult(filepath.Join(m.dirOf(id), shim.ResultFile))
 	return result.Warning
+}
+
+// Downloaded returns wire.OrderRecord.Downloaded for the session of an order that has ended.
+func (m *Manager) Downloaded(id string) *wire.OrderDownload {
+	if d := shim.ReadDownload(m.dirOf(id), shim.DownloadedFile); d.SizeBytes > 0 {
+		return &d
+	}
+	return nil
 }
 
 // Signal sends a signal to a session. `name` is the signal's name without SIG, such as TERM. A signal that asks a

@@ -9,12 +9,17 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// progressFile holds a wire.OrderDownload. It is only for reports, so it is not flushed.
-const progressFile = PhasesDir + "/progress"
+// These files hold a wire.OrderDownload. They are only for reports, so they are not flushed.
+const (
+	// ProgressFile says how far the files of the session's order have arrived.
+	ProgressFile = PhasesDir + "/progress"
+	// DownloadedFile says how much was downloaded for them in the end. It outlasts the command.
+	DownloadedFile = "downloaded"
+)
 
-// WriteDownload records how far the files of the session's order have arrived.
-func WriteDownload(dir string, d wire.OrderDownload) error {
-	path := filepath.Join(dir, progressFile)
+// WriteDownload writes one of these files in a session's directory.
+func WriteDownload(dir, name string, d wire.OrderDownload) error {
+	path := filepath.Join(dir, name)
 	text, _ := json.Marshal(d) // never fails: it has only numbers and a string
 	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
 		return err
@@ -23,9 +28,9 @@ func WriteDownload(dir string, d wire.OrderDownload) error {
 }
 
 // ReadDownload returns what WriteDownload has recorded, or the zero value.
-func ReadDownload(dir string) wire.OrderDownload {
+func ReadDownload(dir, name string) wire.OrderDownload {
 	var d wire.OrderDownload
-	text, err := durable.ReadPrivate(filepath.Join(dir, progressFile), 1<<10)
+	text, err := durable.ReadPrivate(filepath.Join(dir, name), 1<<10)
 	if err != nil || json.Unmarshal(text, &d) != nil {
 		return wire.OrderDownload{}
 	}

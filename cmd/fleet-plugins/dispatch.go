@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/agentd/meeting"
 	"fleet.example/fleet/agentd/probehost"
+	"fleet.example/fleet/core/depot/patch"
 	"fleet.example/fleet/core/install/maintain"
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/plugin/lock"
@@ -46,6 +47,9 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	if name == firstparty.Program && len(args) == 2 && args[1] == wire.MeetingVerb {
 		return meeting.Main(os.Stdin, stderr, os.Getenv("FLEET_SESSION"))
+	}
+	if name == firstparty.Program && len(args) == 3 && args[1] == wire.PatchVerb {
+		return patch.Main(args[2], os.Stdin, stdout, stderr)
 	}
 	plugins := firstparty.Plugins(version)
 	for _, p := range plugins {

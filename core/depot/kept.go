@@ -1,15 +1,27 @@
 package depot
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
+	"hash"
 	"io"
+	"strings"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
+
+// piecesAtOnce is how many objects of an archive travel at the same time, to save round trips.
+const piecesAtOnce = 4
 
 // KeptFiles describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
 // URLs in it end with a room. A description opens the archive, so it is a secret.
@@ -24,45 +36,72 @@ func (KeptFiles) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[files]") }
 
 func (k *KeptFiles) name(number int) string { return fmt.Sprint(k.Prefix, number) }
 
-// KeepFiles uploads an archive to a shelf.
+// KeepFiles uploads an archive to a shelf. After an error, the result names the objects that may have arrived.
 func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string, archive io.Reader) (*KeptFiles, error) {
 	key, err := NewKey()
 	if err != nil {
-		return nil, err
+		return new(KeptFiles), err
 	}
 	k := &KeptFiles{OrderFiles: wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}, Prefix: prefix}
 	slot := filesSlot(&k.OrderFiles)
+	var uploads errgroup.Group // a failure cancels no other upload, which could then arrive after the caller's cleanup
+	uploads.SetLimit(piecesAtOnce)
+	var failed atomic.Bool
 	err = inPieces(archive, &k.OrderFiles, func(number int, piece []byte, last bool) error {
+		if failed.Load() {
+			return uploads.Wait()
+		}
 		data, err := Object{slot, Files, number}.Seal([]string{key.Reader()}, piece, last)
 		if err != nil {
 			return err
 		}
 		k.MACs = append(k.MACs, macHex(data))
-		return shelf.Put(ctx, room, k.name(number), data, time.Time{})
+		uploads.Go(func() error {
+			err := shelf.Put(ctx, room, k.name(number), data, time.Time{})
+			if err != nil {
+				failed.Store(true)
+			}
+			return err
+		})
+		return nil
 	})
-	return k, err
+	return k, cmp.Or(err, uploads.Wait())
 }
 
-// Offer uploads an index with URLs to the archive, and returns what an order must say about it.
-func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route) (*wire.OrderFiles, error) {
+// Offer uploads an index with URLs to the archive and its patch, and returns what an order must say about it. The patch can be nil.
+func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route, patch *KeptPatch) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.Of(k.Key))
 	if err != nil {
 		return nil, err
 	}
-	var index []byte
+	offer, err := k.withURLs(shelf, room)
+	if err != nil {
+		return nil, err
+	}
+	if patch != nil {
+		if offer.Patch, err = patch.withURLs(shelf, room); err != nil {
+			return nil, err
+		}
+		offer.Patch.Base = patch.Base
+	}
+	return withIndex(ctx, room, route, k.OrderFiles, key, offer.index())
+}
+
+func (k *KeptFiles) withURLs(shelf Shelf, room Reservation) (*Offer, error) {
+	var lines strings.Builder
 	for number, mac := range k.MACs {
 		objectURL, err := shelf.ObjectURL(room, k.name(number))
 		if err != nil {
 			return nil, err
 		}
-		index = fmt.Appendf(index, "%s %s\n", mac, objectURL)
+		fmt.Fprintf(&lines, "%s %s\n", mac, objectURL)
 	}
-	return withIndex(ctx, room, route, k.OrderFiles, key, index)
+	return &Offer{Files: k.OrderFiles, Lines: lines.String()}, nil
 }
 
-// Open returns the archive. The reader fetches and verifies one object at a time.
+// Open returns the archive. The reader verifies each object, and at the end the digest that machines trust for a patch.
 func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
-	return &pieceReader{count: len(k.MACs), fetch: func(number int) ([]byte, error) {
+	return &pieceReader{files: k, whole: sha256.New(), fetch: func(number int) ([]byte, error) {
 		key, err := ParseKey(secret.Of(k.Key))
 		if err != nil {
 			return nil, err
@@ -80,22 +119,41 @@ func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
 }
 
 type pieceReader struct {
-	fetch       func(number int) ([]byte, error)
-	next, count int
-	rest        []byte
+	files *KeptFiles
+	fetch func(number int) ([]byte, error)
+	next  int
+	rest  bytes.Buffer
+	whole hash.Hash
 }
 
-func (r *pieceReader) Read(p []byte) (n int, err error) {
-	for len(r.rest) == 0 {
-		if r.next == r.count {
-			return 0, io.EOF
-		}
-		if r.rest, err = r.fetch(r.next); err != nil {
+func (r *pieceReader) Read(p []byte) (int, error) {
+	for r.rest.Len() == 0 && r.next < len(r.files.MACs) {
+		if err := r.fetchSome(); err != nil {
 			return 0, err
 		}
-		r.next++
 	}
-	n = copy(p, r.rest)
-	r.rest = r.rest[n:]
-	return n, nil
+	if r.next == len(r.files.MACs) && hex.EncodeToString(r.whole.Sum(nil)) != r.files.SHA256 {
+		return 0, ErrWrongFiles
+	}
+	return r.rest.Read(p)
+}
+
+func (r *pieceReader) fetchSome() error {
+	pieces := make([][]byte, min(piecesAtOnce, len(r.files.MACs)-r.next))
+	var downloads errgroup.Group
+	for i := range pieces {
+		downloads.Go(func() (err error) {
+			pieces[i], err = r.fetch(r.next + i)
+			return err
+		})
+	}
+	if err := downloads.Wait(); err != nil {
+		return err
+	}
+	for _, piece := range pieces {
+		r.rest.Write(piece)
+		r.whole.Write(piece)
+	}
+	r.next += len(pieces)
+	return nil
 }

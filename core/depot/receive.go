@@ -27,29 +27,40 @@ type receiver struct {
 	current  arrival
 }
 
-// ReceiveFiles downloads the archive that SendFiles has uploaded into a directory, and returns a reader for it. It
-// continues at the byte after a lost connection, and where an earlier call with this directory has ended. It calls
-// tell() after each progress and each failed attempt.
-//
-// The reader returns only bytes that the order's signer sent. It removes what it has read from the directory, so the
-// archive and its files together need little more space than either. The caller must close it.
-func (c *Client) ReceiveFiles(ctx context.Context, files *wire.OrderFiles, dir string, tell func(wire.OrderDownload)) (io.ReadCloser, error) {
+// ReceiveOffer downloads and verifies the index of an order's files. The other arguments are those of Receive.
+func (c *Client) ReceiveOffer(ctx context.Context, files *wire.OrderFiles, dir string, tell func(wire.OrderDownload)) (*Offer, error) {
 	key, err := ParseKey(secret.Of(files.Key))
 	if err != nil {
 		return nil, err
 	}
-	r := &receiver{client: c, dir: dir, tell: tell, size: files.SizeBytes}
-	slot := filesSlot(files)
-	index := Object{slot, Index, 0}
+	tellStuck := func(d wire.OrderDownload) { tell(wire.OrderDownload{SizeBytes: files.SizeBytes, Stuck: d.Stuck}) }
+	r := &receiver{client: c, dir: dir, tell: tellStuck}
+	index := Object{filesSlot(files), Index, 0}
 	if err := r.get(ctx, index, files.Index, func(data []byte) bool { return sha256Hex(data) == files.IndexSHA256 }); err != nil {
 		return nil, err
 	}
-	lines, _, err := index.Open(key, r.current.data.Bytes())
+	body, _, err := index.Open(key, r.current.data.Bytes())
 	if err != nil {
 		return nil, err
 	}
+	return parseIndex(*files, body), nil
+}
+
+// Receive downloads an archive or a patch into a directory, and returns a reader for it. It continues at the byte after a
+// lost connection, and where an earlier call with this directory has ended. It calls tell() after each progress and each
+// failed attempt.
+//
+// The reader returns only bytes that the order's signer sent. It removes what it has read from the directory, so the
+// archive and its files together need little more space than either. The caller must close it.
+func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell func(wire.OrderDownload)) (io.ReadCloser, error) {
+	key, err := ParseKey(secret.Of(offer.Files.Key))
+	if err != nil {
+		return nil, err
+	}
+	r := &receiver{client: c, dir: dir, tell: tell, size: offer.Files.SizeBytes}
+	slot := filesSlot(&offer.Files)
 	var macs []string
-	for line := range strings.Lines(string(lines)) {
+	for line := range strings.Lines(offer.Lines) {
 		mac, objectURL, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		o := Object{slot, Files, len(macs)}
 		if err := r.get(ctx, o, objectURL, func(data []byte) bool { return macHex(data) == mac && o.Authentic(data) }); err != nil {

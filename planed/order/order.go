@@ -294,6 +294,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		} else if r.Warning != "" {
 			o.Terms.Cause = machine.Code(r.Warning)
 		}
+		if d := r.Download; d != nil {
+			o.Terms.Downloaded = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
+		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
 		}
@@ -374,6 +377,9 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	}
 	if d := o.Terms.Download; o.downloads() && d.SizeBytes > 0 {
 		v.Download = &d
+	}
+	if o.Terms.Downloaded.SizeBytes > 0 {
+		v.Downloaded = new(o.Terms.Downloaded)
 	}
 	switch {
 	case v.State == wire.OrderWaiting:

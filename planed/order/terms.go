@@ -64,10 +64,11 @@ type Terms struct {
 
 	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
 
-	Return  Return           `json:"return,omitzero"`   // set with the result
-	Proof   wire.ResultProof `json:"proof,omitzero"`    // likewise
-	Warning string           `json:"warning,omitempty"` // likewise
-	Cause   string           `json:"cause,omitempty"`   // likewise
+	Return     Return             `json:"return,omitzero"`     // set with the result
+	Proof      wire.ResultProof   `json:"proof,omitzero"`      // likewise
+	Warning    string             `json:"warning,omitempty"`   // likewise
+	Downloaded wire.OrderDownload `json:"downloaded,omitzero"` // likewise
+	Cause      string             `json:"cause,omitempty"`     // likewise
 
 	// Resolved means that a person has dismissed the failure, or that a later order that BringsUpToDate has succeeded. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.

@@ -139,7 +139,11 @@ func (b *boot) download(s *session) (string, error) {
 	}
 	client := depot.NewClient(at.URL, at.Pin, depot.Route{})
 	defer client.Close()
-	archive, err := client.ReceiveFiles(b.ctx, at.Files, s.dir, func(wire.OrderDownload) {})
+	offer, err := client.ReceiveOffer(b.ctx, at.Files, s.dir, func(wire.OrderDownload) {})
+	if err != nil {
+		return "", err
+	}
+	archive, err := client.Receive(b.ctx, offer, s.dir, func(wire.OrderDownload) {})
 	if err != nil {
 		return "", err
 	}

@@ -70,6 +70,9 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 		row("repair", "starts beside other orders, and in spite of some blockers")
 	}
 	row("size", "%d bytes", o.SizeBytes)
+	if o.Downloaded != nil {
+		row("files", "%s", view.DownloadedWords(*o.Downloaded))
+	}
 	if o.Record != nil {
 		printRecords(w, []wire.BatchRecord{*o.Record})
 	}

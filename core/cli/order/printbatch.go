@@ -52,9 +52,25 @@ func printBatch(c *command.Call, b wire.Batch) error {
 		exits = append(exits, fmt.Sprintf("%d on %s", exit, view.Count(b.Counts.Exits[exit], "machine", "machines")))
 	}
 	row("exit", strings.Join(exits, ", "))
+	row("files", downloadedWords(b.Orders))
 	printGroups(w, b.Orders)
 	printRecords(w, b.Records)
 	return flush()
+}
+
+// downloadedWords adds up the downloads of all machines. It returns "" if no machine has reported one.
+func downloadedWords(orders []wire.OrderRecord) string {
+	var sum wire.OrderDownload
+	for _, o := range orders {
+		if o.Downloaded != nil {
+			sum.ReceivedBytes += o.Downloaded.ReceivedBytes
+			sum.SizeBytes += o.Downloaded.SizeBytes
+		}
+	}
+	if sum.SizeBytes == 0 {
+		return ""
+	}
+	return view.DownloadedWords(sum)
 }
 
 func pacingWords(p wire.Pacing) string {

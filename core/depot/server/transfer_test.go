@@ -47,12 +47,17 @@ func (f *fixture) send(archive []byte) *wire.OrderFiles {
 func (f *fixture) receive(files *wire.OrderFiles, dir string) (archive []byte, last wire.OrderDownload, err error) {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	defer cancel()
-	r, err := f.ReceiveFiles(ctx, files, dir, func(d wire.OrderDownload) {
+	tell := func(d wire.OrderDownload) {
 		last = d
 		if d.Stuck != "" {
 			cancel()
 		}
-	})
+	}
+	offer, err := f.ReceiveOffer(ctx, files, dir, tell)
+	if err != nil {
+		return nil, last, err
+	}
+	r, err := f.Receive(ctx, offer, dir, tell)
 	if err != nil {
 		return nil, last, err
 	}

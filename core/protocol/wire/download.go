@@ -1,5 +1,8 @@
 package wire
 
+// PatchVerb is the argument with which fleet-plugins applies a patch.
+const PatchVerb = "patch"
+
 // OrderDownload says how far the files of an order have arrived on its machine.
 type OrderDownload struct {
 	ReceivedBytes int64 `json:"received_bytes"`

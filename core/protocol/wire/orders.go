@@ -219,6 +219,8 @@ type OrderRecord struct {
 	Cause string `json:"cause,omitempty"`
 	// Download is set in PhaseDownload, once the download has taken some seconds.
 	Download *OrderDownload `json:"download,omitempty"`
+	// Downloaded is set once an order whose files have arrived is done. Older agents and planes omit it.
+	Downloaded *OrderDownload `json:"downloaded,omitempty"`
 	// ShutdownPending means that the machine was about to shut down when it reported the result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
@@ -363,6 +365,7 @@ type OrderReport struct {
 	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
 	// Phase, Warning and Download are as in OrderRecord. Older planes ignore them. For a failure, Warning carries OrderRecord.Cause.
+	// With a result, Download carries OrderRecord.Downloaded.
 	Phase    string         `json:"phase,omitempty"`
 	Warning  string         `json:"warning,omitempty"`
 	Download *OrderDownload `json:"download,omitempty"`

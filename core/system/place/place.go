@@ -100,6 +100,7 @@ const (
 	FailingChecksFile  = "failing-checks"  // the names of the health checks that have a warning
 	ReleasesFile       = "releases.json"   // the machine's version of each release
 	ReleaseChecksDir   = "release-checks"  // the scripts that verify these versions
+	ReleaseFilesDir    = "release-files"   // the archives of the current and previous versions
 	SkippedVersionFile = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package guard
 	NoMeetingsFile     = "no-meetings"     // while this file exists, the machine refuses meetings

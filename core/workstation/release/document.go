@@ -99,6 +99,8 @@ type versionDoc struct {
 	// Digest tells whether the same version is given again. It is a batch.SlowDigest, because the body may hold secrets.
 	Digest []byte `json:"digest"`
 	Body   []byte `json:"body"`
+	// OwnFiles is body.Files, sealed for the job that has uploaded them, so that its next version can have a patch.
+	OwnFiles []byte `json:"own_files,omitempty"`
 
 	// MaxFailed is the number of failures that end the version after its canaries have succeeded, or 0.
 	MaxFailed int `json:"max_failed,omitempty"`
@@ -160,6 +162,7 @@ type body struct {
 	Pacing   wire.Pacing           `json:"pacing"`
 	Machines Selection             `json:"machines"`
 	Files    *depot.KeptFiles      `json:"files,omitempty"`
+	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
 }
 
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.

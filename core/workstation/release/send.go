@@ -85,7 +85,7 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 	}
 	if v.Files != 0 && !d.uploadsOwnFiles {
 		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-			return v.body.Files.Offer(ctx, s.shelf.store, room, s.client.Depot.Route)
+			return v.body.Files.Offer(ctx, s.shelf.store, room, s.client.Depot.Route, v.body.Patch)
 		}
 	}
 	job.Machines, err = s.withLinks(d.machines)

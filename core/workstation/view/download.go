@@ -14,3 +14,18 @@ func DownloadWords(d wire.OrderDownload) string {
 	}
 	return words
 }
+
+// DownloadedWords describes wire.OrderRecord.Downloaded, or the sum for several orders.
+func DownloadedWords(d wire.OrderDownload) string {
+	return fmt.Sprintf("downloaded %s for %s", decimalSize(d.ReceivedBytes), decimalSize(d.SizeBytes))
+}
+
+func decimalSize(bytes int64) string {
+	switch {
+	case bytes < 1e3:
+		return fmt.Sprintf("%d bytes", bytes)
+	case bytes < 1e6:
+		return fmt.Sprintf("%.1f kB", float64(bytes)/1e3)
+	}
+	return fmt.Sprintf("%.1f MB", float64(bytes)/1e6)
+}

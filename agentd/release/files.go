@@ -1,0 +1,168 @@
+package release
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/plugins/sdk/floor"
+)
+
+const (
+	// maxKeptBytes limits the archives of all releases together.
+	maxKeptBytes = 4 << 30
+	// LowDisk is the free space below which archives are dropped, in bytes. That happens before the machine warns of its disk.
+	LowDisk = floor.DiskWarn + 256<<20
+)
+
+// The symbolic links that say which version an archive belongs to.
+const (
+	linkAttempt  = "attempt"
+	linkCurrent  = "current"
+	linkPrevious = "previous"
+)
+
+// Files keeps the archives of each release's current and previous version, as NAME/SHA256.
+//
+// It is only a cache. Nothing is flushed or locked, and failures are ignored, because Open verifies each archive. A crash or a
+// race between agentd and a carrier therefore costs at most a download.
+type Files struct{ dir string }
+
+// FilesIn returns the archives in a data directory.
+func FilesIn(data string) Files { return Files{filepath.Join(data, place.ReleaseFilesDir)} }
+
+// Open returns the archive with this digest, or nil if it is missing or damaged. The caller must close it.
+func (f Files) Open(release, digest string) *os.File {
+	if _, err := secret.ParseDigest(digest); err != nil {
+		return nil
+	}
+	file, err := os.Open(filepath.Join(f.dir, release, digest))
+	if err != nil {
+		return nil
+	}
+	hash := sha256.New()
+	if _, err := io.Copy(hash, io.NewSectionReader(file, 0, maxKeptBytes)); err != nil || hex.EncodeToString(hash.Sum(nil)) != digest {
+		file.Close()
+		return nil
+	}
+	return file
+}
+
+// Keep makes the file at a path the archive of the release's attempt, and moves it. The caller has verified the digest.
+func (f Files) Keep(release, digest, path string) {
+	dir := filepath.Join(f.dir, release)
+	os.MkdirAll(dir, 0o700)
+	os.Remove(filepath.Join(dir, linkAttempt))
+	os.Symlink(digest, filepath.Join(dir, linkAttempt))
+	os.Rename(path, filepath.Join(dir, digest))
+}
+
+// linked returns the digest behind a link, or "".
+func (f Files) linked(release, link string) string {
+	digest, _ := os.Readlink(filepath.Join(f.dir, release, link))
+	return digest
+}
+
+// settle ends an attempt, and drops the archives that are then neither current nor previous.
+func (f Files) settle(attempt Version, succeeded bool) {
+	name := attempt.Name
+	dir := filepath.Join(f.dir, name)
+	if succeeded && attempt.Removes() {
+		rmtree.Remove(dir)
+		return
+	}
+	tried := f.linked(name, linkAttempt)
+	sameFiles := tried != "" && tried == f.linked(name, linkCurrent)
+	if succeeded && !sameFiles {
+		os.Remove(filepath.Join(dir, linkPrevious))
+		os.Rename(filepath.Join(dir, linkCurrent), filepath.Join(dir, linkPrevious))
+		os.Rename(filepath.Join(dir, linkAttempt), filepath.Join(dir, linkCurrent))
+	}
+	stay := []string{linkCurrent, linkPrevious, f.linked(name, linkCurrent), f.linked(name, linkPrevious)}
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if !slices.Contains(stay, e.Name()) {
+			os.Remove(filepath.Join(dir, e.Name()))
+		}
+	}
+	f.MakeRoom(0)
+}
+
+// keepOnly drops the archives of all other releases. An older agent leaves them behind when it removes a release.
+func (f Files) keepOnly(exists func(release string) bool) {
+	releases, _ := os.ReadDir(f.dir)
+	for _, e := range releases {
+		if !exists(e.Name()) {
+			rmtree.Remove(filepath.Join(f.dir, e.Name()))
+		}
+	}
+}
+
+// spareBytes returns the free space above LowDisk, which can be negative.
+func (f Files) spareBytes() int64 {
+	var disk syscall.Statfs_t
+	if syscall.Statfs(filepath.Dir(f.dir), &disk) != nil || disk.Blocks == 0 { // a file system without a limit reports no blocks
+		return maxKeptBytes
+	}
+	return int64(disk.Bavail)*int64(disk.Bsize) - LowDisk
+}
+
+// HasRoom reports whether the disk can take this many bytes without running low.
+func (f Files) HasRoom(size int64) bool { return size <= f.spareBytes() }
+
+// MakeRoom drops archives until HasRoom is true, and until they are within their limit.
+func (f Files) MakeRoom(size int64) { f.drop(size-f.spareBytes(), maxKeptBytes) }
+
+type keptArchive struct {
+	path string
+	size int64
+}
+
+// drop frees "lacking" bytes, and leaves at most "limit" bytes.
+func (f Files) drop(lacking, limit int64) {
+	archives := f.inDropOrder()
+	var total int64
+	for _, a := range archives {
+		total += a.size
+	}
+	lacking = max(lacking, total-limit)
+	for _, a := range archives {
+		if lacking > 0 && os.Remove(a.path) == nil {
+			lacking -= a.size
+		}
+	}
+}
+
+// inDropOrder returns the archives of previous versions and then the others, each with the largest first.
+func (f Files) inDropOrder() []keptArchive {
+	var previous, others []keptArchive
+	releases, _ := os.ReadDir(f.dir)
+	for _, release := range releases {
+		dir := filepath.Join(f.dir, release.Name())
+		entries, _ := os.ReadDir(dir)
+		for _, e := range entries {
+			info, err := e.Info()
+			if err != nil || !info.Mode().IsRegular() {
+				continue
+			}
+			a := keptArchive{filepath.Join(dir, e.Name()), info.Size()}
+			if e.Name() == f.linked(release.Name(), linkPrevious) {
+				previous = append(previous, a)
+			} else {
+				others = append(others, a)
+			}
+		}
+	}
+	largestFirst := func(a, b keptArchive) int { return cmp.Compare(b.size, a.size) }
+	slices.SortFunc(previous, largestFirst)
+	slices.SortFunc(others, largestFirst)
+	return append(previous, others...)
+}

@@ -1,0 +1,30 @@
+package depot
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+var offerWithPatch = Offer{Lines: "mac /files.0?token=t\n", Patch: &Offer{Lines: "mac /patch-0\n", Base: "digest"}}
+
+func TestReleasedAgentsRequestSameURLWithPatch(t *testing.T) {
+	_, objectURL, _ := strings.Cut(strings.TrimSuffix(string(offerWithPatch.index()), "\n"), " ")
+	request, err := http.NewRequest(http.MethodGet, "https://depot.example"+objectURL, nil)
+	if err != nil || request.URL.RequestURI() != "/files.0?token=t" {
+		t.Errorf("got %v, %v", request, err)
+	}
+}
+
+func FuzzParseIndex(f *testing.F) {
+	f.Add(offerWithPatch.index())
+	f.Add([]byte("mac /files.0#patch=damaged\n"))
+	f.Fuzz(func(t *testing.T, index []byte) {
+		offer := parseIndex(wire.OrderFiles{}, index)
+		if again := parseIndex(wire.OrderFiles{}, offer.index()); offer.Patch != nil && *again.Patch != *offer.Patch {
+			t.Error("the patch has changed")
+		}
+	})
+}
