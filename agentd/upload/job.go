@@ -201,6 +201,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	if next.Last {
+		j.replaceParts(ctx, stored)
 		t.OutputSent = true
 		return len(t.Depot.Fetch) > 0, nil
 	}

@@ -88,6 +88,11 @@ func (m *machine) Finished(string) bool {
 
 func (m *machine) Close() {}
 
+func (m *machine) ReplaceOutput(context.Context, depot.Slot, []byte) error {
+	m.t.Error("only the built-in depot replaces output")
+	return nil
+}
+
 func (m *machine) Put(_ context.Context, o depot.Object, data []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

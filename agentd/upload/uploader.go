@@ -23,6 +23,7 @@ type Sessions interface {
 // Storage writes to the slot of one order.
 type Storage interface {
 	Put(ctx context.Context, o depot.Object, data []byte) error
+	ReplaceOutput(ctx context.Context, slot depot.Slot, data []byte) error
 	Close()
 }
 

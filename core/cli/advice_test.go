@@ -29,7 +29,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanMeet: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
 		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
-		Usage:      &depot.Usage{UsedBytes: 9, LimitBytes: 10}, Outdated: joinfiles.Names{Images: names, Admissions: names},
+		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: joinfiles.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 	f.Overview = wire.Overview{CannotWrite: true, Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},

@@ -15,7 +15,8 @@
 // The stream Output has bodies of the type Part, and Fetched has the pieces of an archive.
 //
 // The files of a batch are uploaded once, to a slot with a random secret, and are sealed for a key of their own. The
-// orders contain both. A machine gets them through URLs, which the stream Index lists.
+// orders contain both. A machine gets them through URLs, which the stream Index lists. For a release, the index can
+// also name a patch (see Offer).
 //
 // What a team keeps for longer than an order lies on its Shelf, under names that the team chooses.
 //
@@ -28,7 +29,8 @@
 //     same ID a month apart. A reader verifies the HMAC before it decrypts, so it parses nothing that the depot made up.
 //  3. Withholding shows. A reader takes the objects in sequence, and a stream is complete only with its last object.
 //  4. A number always stands for the same range of a stream. A writer records the range before the first attempt, so it
-//     does not matter whether the storage keeps the first copy of an object or the last.
+//     does not matter whether the storage keeps the first copy of an object or the last. The exception is
+//     Writer.ReplaceOutput, after which the first object has the whole output.
 //  5. Reading needs only the name, which cannot be guessed. Everybody who has the machine's address can derive it, and
 //     needs no record of the submission.
 //  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a person's SSH

@@ -19,6 +19,8 @@ const (
 	PathTeam = "/v1/team"
 	// PathObjects, followed by an object's name, stores the object (PUT, with a bearer token) or returns it (GET).
 	PathObjects = "/v1/objects/"
+	// PathOutputs, followed by a slot's name, replaces all parts of its output with one object (PUT, with a bearer token).
+	PathOutputs = "/v1/outputs/"
 )
 
 // MaxRoomLife is how long a room of the built-in depot can last.

@@ -5,13 +5,15 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"net/url"
+	"slices"
 
 	"fleet.example/fleet/core/secret"
 )
 
 // The HTTP paths with which a person manages the space of the built-in depot.
 const (
-	// PathUsage says how full the depot is (GET, answered with Usage).
+	// PathUsage says how full the depot is (GET, answered with Usage). The parameter "team" asks for that team's shares.
 	PathUsage = "/v1/usage"
 	// PathSlots, followed by a slot's name, removes the slot (DELETE, with the token of its Receipt).
 	PathSlots = "/v1/slots/"
@@ -22,20 +24,42 @@ var ErrTooOld = errors.New("depotd is too old to free files or to say how full i
 
 // Usage says how full the built-in depot is.
 type Usage struct {
+	Space
+	// Shares has the limited keys of one team that can write. Released depots omit it.
+	Shares []Share `json:"shares,omitempty"`
+}
+
+// Share says how full the part of one limited key is.
+type Share struct {
+	Key  string `json:"key"`            // its fingerprint
+	Name string `json:"name,omitempty"` // of its holder; the depot leaves it empty
+	Space
+}
+
+// Space is the whole depot, or a share of it.
+type Space struct {
 	UsedBytes int64 `json:"used_bytes"`
-	// LimitBytes is the depot's limit, or less if its disk has no room for that.
+	// LimitBytes is the limit. For the whole depot, it is less if the disk has no room for that.
 	LimitBytes int64 `json:"limit_bytes"`
 	// FilesLimitBytes is the value of UsedBytes from which the depot accepts only output.
 	FilesLimitBytes int64 `json:"files_limit_bytes"`
 }
 
-// Percent returns how much of the limit is used.
-func (u Usage) Percent() int { return int(100 * float64(u.UsedBytes) / float64(u.LimitBytes)) }
+// crowdedPercent is below the percentage that needs attention, so that commands free space before a person must.
+const crowdedPercent = 70
 
-// Usage asks the depot how full it is.
-func (b BuiltIn) Usage(ctx context.Context) (u Usage, err error) {
-	text, err := b.manage(ctx, request{method: http.MethodGet, path: PathUsage, limit: maxText})
-	if err == nil && (json.Unmarshal(text, &u) != nil || u.LimitBytes <= 0 || u.UsedBytes < 0) {
+// Percent returns how much of the limit is used.
+func (s Space) Percent() int { return int(100 * float64(s.UsedBytes) / float64(s.LimitBytes)) }
+
+// IsCrowded reports whether commands should free all that nothing needs.
+func (s Space) IsCrowded() bool { return s.Percent() >= crowdedPercent }
+
+func (s Space) isInvalid() bool { return s.LimitBytes <= 0 || s.UsedBytes < 0 }
+
+// Usage asks the depot how full it is. "team" is the ID of the team whose shares it adds, or empty.
+func (b BuiltIn) Usage(ctx context.Context, team string) (u Usage, err error) {
+	text, err := b.manage(ctx, request{method: http.MethodGet, path: PathUsage + "?team=" + url.QueryEscape(team), limit: 1 << 20})
+	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.Shares, Share.isInvalid)) {
 		err = errors.New("the answer of the depot does not say how full it is")
 	}
 	return u, err

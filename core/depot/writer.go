@@ -44,6 +44,14 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 	return err
 }
 
+// ReplaceOutput gives the built-in depot a finished output as one object, which is sealed as the first and last of its
+// stream. The depot accepts that once. Released depots answer 404.
+func (w *Writer) ReplaceOutput(ctx context.Context, slot Slot, data []byte) error {
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
+	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: PathOutputs + slot.name, header: header, body: [][]byte{data}})
+	return err
+}
+
 // post sends an object as a form. S3 ignores the fields after the file.
 func (w *Writer) post(ctx context.Context, o Object, data []byte) error {
 	form := w.grant.Form

@@ -40,9 +40,9 @@ func showCommand() *command.Command {
 	return &command.Command{
 		Name:    "show",
 		Summary: "show the chosen depot, how full it is, and this computer's public key",
-		Help: `For the built-in depot, fleet first frees the files that this computer has uploaded for batches
-that have succeeded or were cancelled. It then lists those that remain. fleet order cancel frees
-the files of a batch that has failed.
+		Help: `For the built-in depot, fleet first frees the files of batches that need no retry. It then shows
+the share of each limited key, and lists this computer's uploads that remain. fleet order cancel
+frees the files of a batch that has failed.
 
 The exit code is 5 if no depot is chosen, and 0 if the depot does not answer. To test the depot,
 run fleet depot use again.`,
@@ -86,8 +86,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
 			}
 		}
 	}
-	builtIn, _ := d.BuiltIn()
-	usage, err := builtIn.Usage(ctx)
+	usage, err := factory.Of(c).DepotUsageAt(ctx, doc.Location)
 	if err == nil {
 		doc.Usage = &usage
 	}
@@ -113,12 +112,19 @@ func printDepot(c *command.Call, doc depotDoc) error {
 		c.Stdout.Printf("upload  by presigned PUT, so nothing limits the size of a machine's objects\n")
 	}
 	if u := doc.Usage; u != nil {
-		c.Stdout.Printf("used    %s of %s (%d%%); %s left for files\n",
-			printable.Size(u.UsedBytes), printable.Size(u.LimitBytes), u.Percent(), printable.Size(max(u.FilesLimitBytes-u.UsedBytes, 0)))
+		c.Stdout.Printf("used    %s\n", describeSpace(u.Space))
+		for _, share := range u.Shares {
+			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.Space))
+		}
 	}
 	for _, f := range doc.Files {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
 			printable.Size(f.SizeBytes), f.Until.Shown(), command.Quote("fleet", "order", "cancel", f.Batch))
 	}
 	return err
+}
+
+func describeSpace(s depot.Space) string {
+	return fmt.Sprintf("%s of %s (%d%%); %s left for files",
+		printable.Size(s.UsedBytes), printable.Size(s.LimitBytes), s.Percent(), printable.Size(max(s.FilesLimitBytes-s.UsedBytes, 0)))
 }

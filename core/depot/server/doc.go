@@ -9,7 +9,8 @@
 //     removes it.
 //   - Only a key in the file of signers brings a new team. A member's key changes no other team's list. A removal also
 //     overrides the file of signers, but not another team's list.
-//   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes.
+//   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes. The exception is
+//     output, whose writer can replace its parts with one smaller object, once.
 //   - A slot's record is written before each of its objects. After a crash, a slot may therefore count an object that
 //     it does not have, but no object is without an end or outside the limits.
 //   - Files, also fetched ones, never take the last tenth of the depot. Only the holder of a receipt removes a slot early.

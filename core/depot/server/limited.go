@@ -1,7 +1,6 @@
 package server
 
 import (
-	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -25,6 +24,10 @@ func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool
 	return slices.ContainsFunc(keys, func(key wire.Signer) bool { return key.Fingerprint == fingerprint && may(key) })
 }
 
+func isLimited(keys []wire.Signer, fingerprint string) bool {
+	return !hasRight(keys, fingerprint, func(key wire.Signer) bool { return !key.Confined() })
+}
+
 func mayMeet(keys []wire.Signer, fingerprint string) bool {
 	return hasRight(keys, fingerprint, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull })
 }
@@ -45,7 +48,7 @@ const (
 )
 
 // shares counts the space of limited keys. Removals do not lower a count, so a key that seems to be at its limit is counted
-// again on the disk. The zero value is ready, and is safe for concurrent use.
+// again. The zero value is ready, and is safe for concurrent use.
 type shares struct {
 	mu    sync.Mutex
 	byKey map[string]*share
@@ -98,9 +101,9 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 	if err != nil {
 		return err
 	}
-	limited := !hasRight(keys, fingerprint, func(key wire.Signer) bool { return !key.Confined() })
+	limited := isLimited(keys, fingerprint)
 	if limited {
-		count := func() int64 { return s.store.usedBy(fingerprint) + s.shelves.usedBy(fingerprint) }
+		count := func() int64 { return s.usedBy(fingerprint) }
 		settle, err := s.shares.of(fingerprint).reserve(depot.Cost(size), limit/shareDivisor, count)
 		if err != nil {
 			return err
@@ -116,24 +119,66 @@ func (s *Server) putInSlot(slot, object string, terms depot.Terms, body io.Reade
 		if err := s.store.put(slot, object, terms, body, size); err != nil || !limited {
 			return err
 		}
-		return os.WriteFile(s.store.ownerFile(slot, terms.Signer), nil, 0o600)
+		return s.store.addOwner(slot, terms.Signer)
 	})
 }
 
-func (s *store) ownerFile(slot, fingerprint string) string {
-	return filepath.Join(s.slots, slot, ownerPrefix+strings.ReplaceAll(fingerprint, "/", "_"))
+func ownerFile(fingerprint string) string {
+	return ownerPrefix + strings.ReplaceAll(fingerprint, "/", "_")
 }
 
-// usedBy returns the size of the slots that a limited key has written to.
-func (s *store) usedBy(fingerprint string) (used int64) {
-	entries, _ := os.ReadDir(s.slots) // sweep reports the errors
+// addOwner makes a slot count for a limited key.
+func (s *store) addOwner(slot, fingerprint string) error {
+	defer s.lock(slot)()
+	path := filepath.Join(s.slots, slot, ownerFile(fingerprint))
+	if _, err := os.Lstat(path); err == nil {
+		return nil
+	}
+	record, err := s.record(slot)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return err
+	}
+	s.owned.add([]string{ownerFile(fingerprint)}, record.UsedBytes)
+	return nil
+}
+
+// ownersOf returns the names of a slot's owner files.
+func (s *store) ownersOf(slot string) (owners []string) {
+	entries, _ := os.ReadDir(filepath.Join(s.slots, slot)) // sweep reports the errors
 	for _, e := range entries {
-		if _, err := os.Lstat(s.ownerFile(e.Name(), fingerprint)); !errors.Is(err, os.ErrNotExist) {
-			record, _ := s.record(e.Name())
-			used += record.UsedBytes
+		if strings.HasPrefix(e.Name(), ownerPrefix) {
+			owners = append(owners, e.Name())
 		}
 	}
-	return used
+	return owners
+}
+
+// ownedBytes has the size of each limited key's slots, by ownerFile. It is safe for concurrent use.
+type ownedBytes struct {
+	mu      sync.Mutex
+	byOwner map[string]int64
+}
+
+func (o *ownedBytes) add(owners []string, size int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, owner := range owners {
+		o.byOwner[owner] += size
+	}
+}
+
+func (o *ownedBytes) of(fingerprint string) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.byOwner[ownerFile(fingerprint)]
+}
+
+// usedBy returns the space of a limited key. It does not read the disk.
+func (s *Server) usedBy(fingerprint string) int64 {
+	return s.store.owned.of(fingerprint) + s.shelves.usedBy(fingerprint)
 }
 
 func (s *shelves) usedBy(fingerprint string) (used int64) {

@@ -54,8 +54,8 @@ func (r *reserve) refill() error {
 }
 
 // usage counts the real disk, which other programs can fill.
-func (s *store) usage() depot.Usage {
-	u := depot.Usage{UsedBytes: s.used.Load(), LimitBytes: s.limit, FilesLimitBytes: s.filesLimit()}
+func (s *store) usage() depot.Space {
+	u := depot.Space{UsedBytes: s.used.Load(), LimitBytes: s.limit, FilesLimitBytes: s.filesLimit()}
 	if free, known := s.reserve.diskFree(); known {
 		u.LimitBytes = max(min(u.LimitBytes, u.UsedBytes+free), 1)
 		u.FilesLimitBytes = min(u.FilesLimitBytes, u.LimitBytes)

@@ -50,7 +50,8 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))           // everybody who knows the team's ID
 	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))    // the holder of the slot's token
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))    // everybody who knows the name
-	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                   // everybody
+	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput))  // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                   // everybody; shares need the team's ID
 	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))     // the holder of the slot's receipt
 	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))    // the holder of the slot's token
 	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))    // the same

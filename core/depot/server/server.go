@@ -153,6 +153,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.uploads.sweep()
+		s.store.retired.sweep(s.now())
 		if err := s.store.reserve.refill(); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}

@@ -7,9 +7,29 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-func (s *Server) getUsage(w http.ResponseWriter, _ *http.Request) error {
+func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
+	usage := depot.Usage{Space: s.store.usage()}
+	teams, err := s.chainedTeams()
+	if team := teams[r.URL.Query().Get("team")]; team != nil {
+		usage.Shares, err = s.sharesOf(team)
+	}
+	if err != nil {
+		return err
+	}
 	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(s.store.usage())
+	return json.NewEncoder(w).Encode(usage)
+}
+
+func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
+	keys, err := s.knownKeys()
+	for _, key := range team.Keys {
+		if !key.Confined() || key.ViewsOnly() || !isLimited(keys, key.Fingerprint) {
+			continue
+		}
+		space := depot.Space{UsedBytes: s.usedBy(key.Fingerprint), LimitBytes: s.store.limit / shareDivisor, FilesLimitBytes: s.store.filesLimit() / shareDivisor}
+		shares = append(shares, depot.Share{Key: key.Fingerprint, Space: space})
+	}
+	return shares, err
 }
 
 func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/secret"
@@ -28,7 +29,7 @@ func TestOnlyReceiptFreesSlot(t *testing.T) {
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
 		t.Errorf("want no object, got %v", err)
 	}
-	if u, err := f.Usage(t.Context()); err != nil || u.UsedBytes != depot.Cost(4) || u.LimitBytes != f.config.LimitBytes {
+	if u, err := f.Usage(t.Context(), ""); err != nil || u.UsedBytes != depot.Cost(4) || u.LimitBytes != f.config.LimitBytes {
 		t.Errorf("want the cost of one object, got %+v, %v", u, err)
 	}
 }
@@ -44,4 +45,40 @@ func TestFilesLeaveRoomForOutput(t *testing.T) {
 		wantStatus(t, f.put(room, depot.Object{Slot: depot.RandomSlot(), Stream: stream}, megabyte), http.StatusInsufficientStorage)
 	}
 	must(t, f.put(f.room(1<<30), newObject(), megabyte))
+}
+
+func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
+	f := newFixture(t)
+	room := f.room(1 << 20)
+	first := newObject()
+	second := depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}
+	grant, err := room.Grant(first.Slot)
+	must(t, err)
+	writer := depot.NewWriter(&grant, depot.Route{})
+	defer writer.Close()
+	want := func(o depot.Object, content string) {
+		t.Helper()
+		if got, err := f.Get(t.Context(), o); string(got) != content {
+			t.Errorf("want %q, got %q, %v", content, got, err)
+		}
+	}
+	must(t, f.put(room, first, "one"))
+	must(t, f.put(room, second, "two"))
+	wantStatus(t, writer.ReplaceOutput(t.Context(), depot.RandomSlot(), nil), http.StatusForbidden)
+	wantStatus(t, writer.ReplaceOutput(t.Context(), first.Slot, make([]byte, 9<<10)), http.StatusConflict)
+
+	must(t, writer.ReplaceOutput(t.Context(), first.Slot, []byte("one two")))
+	want(first, "one two")
+	want(second, "two")
+	if used := f.server.store.used.Load(); used != depot.Cost(0) {
+		t.Errorf("the output counts as %d bytes", used)
+	}
+	f.server.store.retired.sweep(time.Now().Add(2 * keepPartsFor))
+	want(second, "")
+
+	must(t, f.put(room, second, "two"))
+	wantStatus(t, writer.ReplaceOutput(t.Context(), first.Slot, []byte("other")), http.StatusConflict)
+	f.stop()
+	f.start()
+	want(first, "one two")
 }

@@ -24,6 +24,8 @@ type store struct {
 	limit           int64
 	used            atomic.Int64 // by all slots and shelves, and by the uploads in progress
 	reserve         reserve
+	owned           ownedBytes
+	retired         retiredParts
 
 	seed  maphash.Seed
 	locks [64]sync.Mutex // a slot's lock guards its directory
@@ -45,6 +47,9 @@ var (
 func openStore(dir string, limit int64) (*store, error) {
 	s := &store{slots: filepath.Join(dir, "slots"), incoming: filepath.Join(dir, "incoming"), limit: limit, seed: maphash.MakeSeed()}
 	s.reserve.file = filepath.Join(dir, "reserve")
+	s.owned.byOwner = map[string]int64{}
+	s.retired.dir = s.incoming
+	s.retired.limit = limit / 16
 	if err := rmtree.Remove(s.incoming); err != nil {
 		return nil, err
 	}
@@ -54,7 +59,7 @@ func openStore(dir string, limit int64) (*store, error) {
 	entries, err := os.ReadDir(s.slots)
 	for _, e := range entries {
 		record, _ := s.record(e.Name()) // sweep reports the error
-		s.used.Add(record.UsedBytes)
+		s.count(s.ownersOf(e.Name()), record.UsedBytes)
 	}
 	return s, err
 }
@@ -80,7 +85,11 @@ func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	if !now.Before(record.Until) {
 		return nil, fs.ErrNotExist
 	}
-	return os.Open(filepath.Join(s.slots, slot, object))
+	file, err := os.Open(filepath.Join(s.slots, slot, object))
+	if errors.Is(err, fs.ErrNotExist) {
+		return os.Open(filepath.Join(s.retired.path(slot), object))
+	}
+	return file, err
 }
 
 // filesLimit is how full the depot can be for files. The last tenth is for output.
@@ -135,8 +144,7 @@ func (s *store) commit(slot, object string, terms depot.Terms, upload string, co
 	if err != nil {
 		return err
 	}
-	record.UsedBytes += cost
-	if record.UsedBytes > terms.LimitBytes {
+	if record.UsedBytes+cost > terms.LimitBytes {
 		return errSlotFull
 	}
 	if record.Until.IsZero() {
@@ -145,18 +153,33 @@ func (s *store) commit(slot, object string, terms depot.Terms, upload string, co
 			return err
 		}
 	}
-	text, err := json.Marshal(record)
-	if err != nil {
+	if err := s.addToRecord(slot, record, cost); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(dir, recordFile), text, 0o600); err != nil {
-		return err
-	}
-	s.used.Add(cost)
 	if err := os.Rename(upload, filepath.Join(dir, object)); err != nil {
 		return err
 	}
 	return durable.SyncDir(dir)
+}
+
+// addToRecord writes a slot's record with a changed size. The caller holds the slot's lock.
+func (s *store) addToRecord(slot string, record slotRecord, size int64) error {
+	record.UsedBytes += size
+	text, err := json.Marshal(record)
+	if err != nil {
+		return err
+	}
+	if err := durable.WriteFile(filepath.Join(s.slots, slot, recordFile), text, 0o600); err != nil {
+		return err
+	}
+	s.count(s.ownersOf(slot), size)
+	return nil
+}
+
+// count changes the used space of the depot, and of a slot's owners.
+func (s *store) count(owners []string, size int64) {
+	s.used.Add(size)
+	s.owned.add(owners, size)
 }
 
 // sweep removes the slots that have expired. It continues after a failure, and returns the last error.
@@ -176,9 +199,10 @@ func (s *store) removeExpired(slot string, now time.Time) error {
 	if err != nil || now.Before(record.Until) {
 		return err
 	}
+	owners := s.ownersOf(slot)
 	if err := rmtree.Remove(filepath.Join(s.slots, slot)); err != nil {
 		return err
 	}
-	s.used.Add(-record.UsedBytes)
+	s.count(owners, -record.UsedBytes)
 	return nil
 }

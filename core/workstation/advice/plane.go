@@ -14,7 +14,7 @@ import (
 // asPlane starts a command of planed under the account of its service.
 const asPlane = "runuser -u fleet -- planed "
 
-// FullDepot is the percentage from which the depot needs attention.
+// FullDepot is the percentage from which the depot, or a share of it, needs attention.
 const FullDepot = 75
 
 func onPlaneHost(effect remedy.Effect, text, command string) remedy.Step {
@@ -31,12 +31,7 @@ func (f *Facts) server() (items []Item) {
 		items = append(items, item("cannot_write", "the plane cannot write to its disk",
 			onPlaneHost(remedy.Looks, "to see why", asPlane+"status"), onPlaneHost(remedy.Fixes, "free or repair the disk; the plane then goes on by itself", "")))
 	}
-	if f.Usage != nil && f.Usage.Percent() >= FullDepot {
-		it := item("depot_full", fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()),
-			remedy.Fix("to free the files that no order needs", "depot", "show").By(f.Caller.member()))
-		it.Steps = append(it.Steps, remedy.Fix("free its disk, or raise MAX_GIB in /etc/fleet-depot/settings and restart depotd").By(atDepot))
-		items = append(items, it)
-	}
+	items = append(items, f.depotSpace()...)
 	var tokens []Item // they come last, because every machine depends on a certificate
 	for _, e := range f.Overview.Expiring {
 		it := item("expiring", e.Summary(), f.renewal(e)...)
@@ -139,4 +134,29 @@ func (f *Facts) rotation(kind string, behind int) Item {
 	}
 	it.Steps = append(it.Steps, leave)
 	return it
+}
+
+// depotSpace returns an item for the depot, and for each share of it, that is nearly full.
+func (f *Facts) depotSpace() (items []Item) {
+	if f.Usage == nil {
+		return nil
+	}
+	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
+	add := func(summary, lastResort string) {
+		it := item("depot_full", summary, remedy.Fix("to free the files that no order needs", "depot", "show").By(f.Caller.member()))
+		if len(f.Releases) > 0 {
+			it.Steps = append(it.Steps, remedy.Fix("to free spare versions", "release", "sync").By(f.Caller.member()))
+		}
+		it.Steps = append(it.Steps, remedy.Fix(lastResort).By(atDepot))
+		items = append(items, it)
+	}
+	if f.Usage.Percent() >= FullDepot {
+		add(fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()), "free its disk, or "+raise)
+	}
+	for _, share := range f.Usage.Shares {
+		if share.Percent() >= FullDepot {
+			add(fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, share.Percent()), raise)
+		}
+	}
+	return items
 }

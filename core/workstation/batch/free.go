@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -29,7 +31,8 @@ const freeWithin = 10 * time.Second
 
 // FreeFiles frees the files of the batches that need no retry. "only" names one batch, or is empty.
 func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) error {
-	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, f.needsNoRetry)
+	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isReplaced(ctx, b, nil) }
+	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, finished)
 	return err
 }
 
@@ -39,6 +42,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *operator.Depot) error {
 	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
 		return nil
 	}
+	shared.progress = quietPrinter{f.Progress} // a job can read only its own records
 	ids, err := shared.loadUploads(ctx)
 	if errors.Is(err, depot.ErrNoShelf) {
 		return nil
@@ -46,16 +50,73 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *operator.Depot) error {
 	if err != nil {
 		return err
 	}
-	for _, id := range slices.DeleteFunc(ids, func(id string) bool { return !wire.IsOrderID(id) }) {
+	for _, id := range shared.withStoredFiles(ctx, ids) {
 		batches, failure := f.Client.Batches(ctx, id)
 		for _, b := range batches {
-			if f.needsNoRetry(b) && failure == nil {
+			if failure == nil && (f.needsNoRetry(b) || f.isReplaced(ctx, b, shared)) {
 				_, failure = f.freeRecorded(ctx, shared, b)
 			}
 		}
 		err = cmp.Or(failure, err)
 	}
 	return err
+}
+
+// quietPrinter turns notes into details.
+type quietPrinter struct{ Printer }
+
+func (p quietPrinter) Notef(format string, args ...any) { p.Verbosef(format, args...) }
+
+func (m *TeamRecords) hasFilesOf(ctx context.Context, record *teamRecord) bool {
+	return record.Upload != nil && record.Upload.Slot != "" && m.depot.Has(ctx, record.Upload.Files.Index)
+}
+
+// withStoredFiles returns the loaded batches whose files are still in the depot. Most records outlast their files by weeks.
+func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []string {
+	stored := make([]string, len(batches))
+	var group errgroup.Group
+	group.SetLimit(parallelRequests)
+	for i, id := range batches {
+		group.Go(func() error {
+			if slices.ContainsFunc(m.records[recordDir(m.team, id)], func(record *teamRecord) bool { return m.hasFilesOf(ctx, record) }) {
+				stored[i] = id
+			}
+			return nil
+		})
+	}
+	group.Wait()
+	return slices.DeleteFunc(stored, func(id string) bool { return !wire.IsOrderID(id) })
+}
+
+// isReplaced reports whether a batch has ended, and a later order has replaced each of its orders that has not succeeded.
+// "shared" can be nil.
+func (f *Finder) isReplaced(ctx context.Context, b wire.Batch, shared *TeamRecords) bool {
+	if b.EndedAt == nil {
+		return false
+	}
+	orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
+	mayBeRetried := func(o wire.OrderRecord) bool {
+		return !o.Succeeded() && o.Code != wire.OrderReplaced && o.Code != wire.OrderMachineDeleted && !shared.hasSuccessor(o)
+	}
+	return err == nil && len(orders) >= b.Size && !slices.ContainsFunc(orders, mayBeRetried)
+}
+
+// hasSuccessor reports whether an order's signer has sent its machine a later batch with the same --replaces. The plane
+// marks only waiting orders as replaced, and not those that had failed or expired.
+func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
+	own := m.ofOrder(o)
+	if own == nil || own.Work.Replaces == "" {
+		return false
+	}
+	for _, records := range m.records {
+		for _, other := range records {
+			sameSeries := other.key == own.key && other.Work.Replaces == own.Work.Replaces
+			if sameSeries && other.Batch != own.Batch && other.At.After(own.At) && other.digests[o.Machine] != "" {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // freeRecorded frees the files in the records of a batch that has ended, and returns their number.
@@ -67,9 +128,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 	if err := shared.loadBatches(ctx, b.ID); err != nil {
 		return 0, err
 	}
-	stored := func(m *teamRecord) bool {
-		return m.Upload != nil && m.Upload.Slot != "" && shared.depot.Has(ctx, m.Upload.Files.Index)
-	}
+	stored := func(m *teamRecord) bool { return shared.hasFilesOf(ctx, m) }
 	if !slices.ContainsFunc(shared.records[recordDir(shared.team, b.ID)], stored) {
 		return 0, nil
 	}
@@ -138,7 +197,7 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 	named := func(u *Upload) bool {
 		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
-	freed, err = c.freeUploads(ctx, c.Depot, named, func(wire.Batch) bool { return true })
+	freed, err = c.freeUploads(ctx, c.Depot, named, func(context.Context, wire.Batch) bool { return true })
 	if freed == 0 && err == nil {
 		return c.freeOfColleague(ctx, found.Batch)
 	}
@@ -146,7 +205,7 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 }
 
 // freeUploads frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.
-func (f *Finder) freeUploads(ctx context.Context, d *operator.Depot, selected func(*Upload) bool, finished func(wire.Batch) bool) (freed int, err error) {
+func (f *Finder) freeUploads(ctx context.Context, d *operator.Depot, selected func(*Upload) bool, finished func(context.Context, wire.Batch) bool) (freed int, err error) {
 	builtIn, isBuiltIn := d.BuiltIn()
 	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
 		return 0, nil
@@ -164,7 +223,7 @@ func (f *Finder) freeUploads(ctx context.Context, d *operator.Depot, selected fu
 		}
 		if u.Files != nil {
 			b, err := f.Client.Batch(ctx, u.Submitter, u.Batch)
-			if err != nil || b.EndedAt == nil || b.Counts.All < u.Machines || !finished(b) {
+			if err != nil || b.EndedAt == nil || b.Counts.All < u.Machines || !finished(ctx, b) {
 				continue
 			}
 		}

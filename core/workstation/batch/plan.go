@@ -115,6 +115,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	}
 	p := &Plan{by: c, request: r}
 	for i := range r.Jobs {
+		if err := c.prepareSpace(ctx, &r.Jobs[i]); err != nil {
+			return nil, err
+		}
 		for _, m := range r.Jobs[i].Machines {
 			p.Addressees = append(p.Addressees, &Addressee{Machine: m, job: &r.Jobs[i]})
 		}

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
@@ -42,12 +43,21 @@ func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
 	if err != nil || place == nil || place.Bucket != "" {
 		return nil
 	}
-	usage, err := depot.BuiltIn{Client: f.DepotClient(*place)}.Usage(ctx)
+	usage, err := f.DepotUsageAt(ctx, *place)
 	if err != nil {
 		cmdflags.Verbosef(f.call, "cannot tell how full the depot is: %v", err)
 		return nil
 	}
 	return &usage
+}
+
+// DepotUsageAt asks a built-in depot how full it is, with the shares of the team's limited keys.
+func (f *Factory) DepotUsageAt(ctx context.Context, place depot.Location) (depot.Usage, error) {
+	var team *teamdir.View
+	if p, err := f.optionalPlane(); err == nil {
+		team = p.Team()
+	}
+	return operator.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(place)}, team)
 }
 
 // DepotAt returns a depot with this computer's keys for it. The caller must close it. It does not connect yet.

@@ -129,6 +129,23 @@ func (d *Depot) Close() {
 	}
 }
 
+// DepotUsage asks the built-in depot how full it is, with the shares of a team's limited keys. The team can be nil.
+func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot.Usage, error) {
+	if !team.Mode().HasChain() {
+		usage, err := d.Usage(ctx, "")
+		return depot.Usage{Space: usage.Space}, err
+	}
+	reported, err := d.Usage(ctx, team.List.Team)
+	usage := depot.Usage{Space: reported.Space}
+	for _, share := range reported.Shares {
+		if holder, _ := team.Holder(share.Key); holder != nil {
+			share.Name = holder.Name
+			usage.Shares = append(usage.Shares, share)
+		}
+	}
+	return usage, err
+}
+
 // DepotFault gives an error of a depot its exit code and its hint. It returns other errors unchanged.
 func DepotFault(err error) error {
 	refusal, refused := errors.AsType[*depot.Refusal](err)

@@ -75,7 +75,7 @@ func (s *shelf) isCrowded(ctx context.Context) bool {
 	if !isBuiltIn {
 		return false
 	}
-	usage, err := builtIn.Usage(ctx)
+	usage, err := builtIn.Usage(ctx, "")
 	return err == nil && usage.Percent() >= crowdedPercent
 }
 

@@ -155,6 +155,11 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 	out := newOutputWriter(one, at)
 	for {
 		body, last, err := stream.read(ctx)
+		if errors.Is(err, ErrNotUploaded) && stream.next.Number > 0 {
+			if whole, replaced := stream.readWhole(ctx); replaced {
+				return out.write(whole)
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -166,6 +171,21 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 			return err
 		}
 	}
+}
+
+// readWhole returns all output if the machine has replaced its parts, as while this computer slept.
+func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bool) {
+	first := depot.Object{Slot: d.next.Slot, Stream: depot.Output}
+	data, err := d.Storage.Get(ctx, first)
+	if err != nil {
+		return whole, false
+	}
+	body, last, err := first.OpenFrom(d.origin, d.Key, data)
+	if err != nil || !last {
+		return whole, false
+	}
+	whole, err = depot.ParsePart(body)
+	return whole, err == nil
 }
 
 // Fetched returns the archive of the files that an order fetches. The reader waits for the order and for its upload.

@@ -26,8 +26,9 @@ type shelf struct {
 	audience string
 	record   wire.OrderRecord
 	objects  map[int][]byte
-	lateBy   time.Duration // the order runs for this long, and its second object comes at the end
-	failure  error         // if set, the answer of the first ten minutes
+	later    map[int][]byte // if set, it replaces the objects after the first one was read
+	lateBy   time.Duration  // the order runs for this long, and its second object comes at the end
+	failure  error          // if set, the answer of the first ten minutes
 	began    time.Time
 	recorded machinekey.Public // the machine's key, as far as the reader knows it
 }
@@ -58,6 +59,9 @@ func (s *shelf) seal(slot depot.Slot, number int, offset int64, text string) []b
 func (s *shelf) Get(_ context.Context, o depot.Object) ([]byte, error) {
 	if s.failure != nil && time.Since(s.began) < 10*time.Minute {
 		return nil, s.failure
+	}
+	if s.later != nil && o.Number > 0 {
+		s.objects = s.later
 	}
 	if s.objects[o.Number] == nil || o.Number > 0 && time.Since(s.began) < s.lateBy {
 		return nil, depot.ErrMissing
@@ -162,4 +166,20 @@ func TestOutputForAnotherComputerIsNamed(t *testing.T) {
 	if _, err := s.print(0); !errors.Is(err, depot.ErrNotReader) {
 		t.Errorf("got %v", err)
 	}
+}
+
+func TestReaderContinuesInReplacedOutput(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShelf(t)
+		var part depot.Part
+		part.Add(false, []byte("one two"))
+		whole, err := depot.Object{Slot: s.slot(), Stream: depot.Output}.Seal([]string{s.key.Reader()}, part.Body(), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.later = map[int][]byte{0: whole}
+		if printed, err := s.print(0); printed != "one two" || err != nil {
+			t.Errorf("got %q, %v", printed, err)
+		}
+	})
 }

@@ -1,0 +1,72 @@
+package batch
+
+import (
+	"context"
+	"errors"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// DepotUsage returns how full the built-in depot is. It returns nil for a bucket, and if the depot does not say.
+func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
+	builtIn, isBuiltIn := c.Depot.BuiltIn()
+	if !isBuiltIn {
+		return nil
+	}
+	usage, err := operator.DepotUsage(ctx, builtIn, c.Plane.Team())
+	if err != nil {
+		c.Progress.Verbosef("cannot tell how full the depot is: %v", err)
+		return nil
+	}
+	return &usage
+}
+
+// prepareSpace refuses files that can never fit, before their upload. If they would crowd the depot, it frees the files of the
+// team's earlier batches, because a job in a fresh container has no local record of them.
+func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
+	size, err := parcel.Measure(job.Files.Paths())
+	if errors.Is(err, parcel.ErrTooLarge) {
+		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
+	}
+	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // asking takes as long as trying
+	if err != nil || job.Files.Empty() || smallVersion {                // the upload reports a file that it cannot read
+		return nil
+	}
+	crowded := false
+	for _, space := range c.ownSpaces(ctx) {
+		if size > space.FilesLimitBytes {
+			return fault.New(fault.Refused, "depot_refused", "the files have %s, and the depot takes at most %s from this key; nothing was uploaded",
+				printable.Size(size), printable.Size(space.FilesLimitBytes)).WithSteps(remedy.Fix("its operator can free its disk, or raise --max-gib"))
+		}
+		space.UsedBytes += size
+		crowded = crowded || space.IsCrowded()
+	}
+	if crowded && !c.DryRun {
+		if err := c.FreeTeamFiles(ctx, c.Depot); err != nil {
+			c.Progress.Notef("fleet: cannot free space in the depot: %v", err)
+		}
+	}
+	return nil
+}
+
+// ownSpaces returns what limits the uploads of this command: the depot, and the share of a limited key.
+func (c *Client) ownSpaces(ctx context.Context) []depot.Space {
+	usage := c.DepotUsage(ctx)
+	if usage == nil {
+		return nil
+	}
+	spaces := []depot.Space{usage.Space}
+	for _, share := range usage.Shares {
+		if own, err := c.Key.PublicKey(); err == nil && share.Key == ssh.FingerprintSHA256(own) {
+			spaces = append(spaces, share.Space)
+		}
+	}
+	return spaces
+}
