@@ -101,10 +101,10 @@ func (s *shops) joins(name string) {
 	s.sh(h, name, "cd; sh fleet-join.sh --admission "+name+".admission")
 }
 
-// build writes till.tgz, whose program ends with the given exit code.
+// build writes the directory "build", whose program ends with the given exit code.
 func (s *shops) build(version string, exit int) {
 	s.saveScript("till", fmt.Sprintf("#!/bin/sh\n# %s\nexit %d\n", version, exit))
-	s.sys("sh", "-c", `cd "$0"; chmod +x till; tar -czf till.tgz till`, s.dir)
+	s.sys("sh", "-c", `cd "$0"; chmod +x till; mkdir -p build; mv till build/`, s.dir)
 }
 
 // types runs a section of the guide on one computer. Its last command must end with "exit". If a machine is away,
@@ -202,7 +202,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 }
 
 func (s *shops) admitsWithoutFirstPerson() {
-	for _, name := range []string{"home", "secrets", "till.tgz"} {
+	for _, name := range []string{"home", "secrets", "build"} {
 		if _, err := os.Stat(s.dir + "/" + name); err != nil || rmtree.Remove(s.dir+"/"+name) != nil {
 			s.t.Fatal("cannot remove", name, err)
 		}

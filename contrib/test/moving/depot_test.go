@@ -34,14 +34,13 @@ func newDepotWorld(b *testing.B) *depotWorld {
 }
 
 // startDepot starts a depot, and makes fleet use it with the arguments that it returns.
-func (w *world) startDepot() (depot *process, arguments []string) {
+func (w *world) startDepot() (depot *process, arguments []string) { return w.startDepotOf("100") }
+
+func (w *world) startDepotOf(gib string) (depot *process, arguments []string) {
 	b := w.t
-	if err := programs.Build(bin, nil, "depotd"); err != nil {
-		b.Fatal(err)
-	}
 	addr := freeAddr(b)
 	log := new(programs.Output)
-	depot = run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen", addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", "100")
+	depot = run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen", addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", gib)
 	b.Cleanup(func() { depot.end(syscall.SIGKILL) })
 	w.poll("the depot", func() error {
 		_, use, found := strings.Cut(log.String(), "  fleet ")

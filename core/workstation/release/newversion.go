@@ -73,7 +73,6 @@ func (s *sender) planRevision(ctx context.Context, r *Release, d *delivery) (*Pl
 // publish stores nothing if no machine can get an order.
 func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent, error) {
 	v := ready.version
-	job := &ready.request.Jobs[0]
 	orders := 0
 	for _, a := range ready.orders.Addressees {
 		if a.Err == nil {
@@ -85,11 +84,11 @@ func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent
 		return s.submit(ctx, ready)
 	}
 	v.Canary = min(v.body.Pacing.Canary, orders)
-	if err := s.storeParts(ctx, r, v, job); err != nil {
+	if err := s.storeParts(ctx, r, v, ready); err != nil {
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
 	}
-	if err := s.storeDocument(ctx, r, v); err != nil { // the depot may have stored it all the same
+	if err := s.withSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it all the same
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
 	}
@@ -100,19 +99,20 @@ func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent
 	return sent, err
 }
 
-// storeParts uploads the files and entries of a new revision, and completes its document.
-func (s *sender) storeParts(ctx context.Context, r *Release, v *Revision, job *batch.Job) (err error) {
+// storeParts uploads the files, entries and patch of a new revision, and completes its document. "ready" is nil for a
+// revision that only replaces entries.
+func (s *sender) storeParts(ctx context.Context, r *Release, v *Revision, ready *prepared) (err error) {
 	if v.Files == v.Number {
-		err = s.storeFiles(ctx, r, v, job)
-		if depot.IsFull(err) && s.shelf.removeUnneeded(ctx, r, fewestGood) == nil {
-			err = s.storeFiles(ctx, r, v, job)
-		}
-		if err != nil {
+		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
+		if err := s.withSpace(ctx, r, v, upload); err != nil {
 			return operator.DepotFault(err)
 		}
 	}
 	if err := s.storeEntries(ctx, r); err != nil {
 		return err
+	}
+	if v.Files == v.Number || v.Promotes != 0 {
+		s.addPatch(ctx, r, ready.delivery)
 	}
 	v.EntryParts = len(r.objectsOf(kindEntries, v.Number))
 	work := *v.body
@@ -136,10 +136,13 @@ func (s *sender) storeFiles(ctx context.Context, r *Release, v *Revision, job *b
 	work.Files, err = depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number), archive)
 	done()
 	if err != nil {
-		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), s.dropFiles(ctx, r, v))
+		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), s.dropFiles(ctx, r, work.Files))
 	}
 	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
-	return nil
+	if r.trustOf(v.signer) != full {
+		v.OwnFiles, err = s.shelf.sealOwnFiles(work.Files)
+	}
+	return err
 }
 
 // storeDocument writes the document of a version that storeParts has completed.
@@ -157,10 +160,10 @@ func (s *sender) storeDocument(ctx context.Context, r *Release, v *Revision) err
 }
 
 // dropFiles frees the part of an upload that has arrived.
-func (s *sender) dropFiles(ctx context.Context, r *Release, v *Revision) error {
+func (s *sender) dropFiles(ctx context.Context, r *Release, files *depot.KeptFiles) error {
 	var pieces []object
-	for number := range len(v.body.Files.MACs) {
-		pieces = append(pieces, object{name: filesPrefix(v.Release, v.Number) + strconv.Itoa(number)})
+	for number := range len(files.MACs) {
+		pieces = append(pieces, object{name: files.Prefix + strconv.Itoa(number)})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveWithin)
 	defer cancel()

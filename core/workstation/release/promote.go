@@ -19,7 +19,7 @@ import (
 
 // ofPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
 func (w body) ofPromotion() body {
-	return body{Machines: w.Machines, Pacing: w.Pacing, Work: batch.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
+	return body{Machines: w.Machines, Pacing: w.Pacing, Patch: w.Patch, Work: batch.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
 // setPromotion is setBody for a promotion. The work comes from the promoted version, so it stays within the limits of that
@@ -37,6 +37,7 @@ func (r *Release) setPromotion(v *Revision, opened body) {
 	work := *base.body
 	work.Machines, work.Pacing = opened.Machines, opened.Pacing
 	work.Work.Window, work.Work.NotBefore = opened.Work.Window, opened.Work.NotBefore
+	work.Patch = cmp.Or(opened.Patch, work.Patch)
 	v.body = &work
 	v.Files, v.setID = base.Files, base.setID
 	v.selects = r.withinReach(v, matches)

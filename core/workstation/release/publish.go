@@ -258,6 +258,7 @@ func (w body) digest(v *Revision) ([]byte, error) {
 		w.Machines = Selection{}
 	}
 	w.Pacing, w.Files = wire.Pacing{}, nil
+	w.Patch = nil
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.GuardFiles = false
 	w.Work.NotBefore = time.Time{}

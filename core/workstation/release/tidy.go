@@ -16,8 +16,6 @@ const (
 	unfinishedFor = 24 * time.Hour
 	// mostGood is how many good versions keep their files while the depot has room, and fewestGood how many do otherwise.
 	mostGood, fewestGood = 20, 2
-	// crowdedPercent is how full a depot is that has no room for spare versions.
-	crowdedPercent = 70
 	// keptRevisions is how many of the latest revisions keep their documents. Older ones go once there are revisionsPerIndex of them.
 	keptRevisions, revisionsPerIndex = 40, 10
 )
@@ -64,19 +62,10 @@ func (s *shelf) tidy(ctx context.Context, r *Release) error {
 	if err := s.writeVerdicts(ctx, r); err != nil {
 		return err
 	}
-	if r.rings && !s.isCrowded(ctx) {
+	if r.rings && !s.isCrowded(ctx, r) {
 		return s.removeUnneeded(ctx, r, mostGood)
 	}
 	return s.removeUnneeded(ctx, r, fewestGood)
-}
-
-func (s *shelf) isCrowded(ctx context.Context) bool {
-	builtIn, isBuiltIn := s.client.Depot.BuiltIn()
-	if !isBuiltIn {
-		return false
-	}
-	usage, err := builtIn.Usage(ctx, "")
-	return err == nil && usage.Percent() >= crowdedPercent
 }
 
 // removeUnneeded prunes a release, and keeps the files of this many good versions. A job removes only its own objects. In a
@@ -90,7 +79,7 @@ func (s *shelf) removeUnneeded(ctx context.Context, r *Release, good int) error 
 		return nil // the earlier versions may be needed again
 	}
 	isMember := own.Kind() == wire.SignerFull
-	withFiles := r.needed(good)
+	withFiles := r.withInstalled(r.needed(good))
 	revisions := withFiles
 	var oldIndexes []object
 	if r.rings && r.exists() {
@@ -242,7 +231,7 @@ func (r *Release) unneeded(withFiles, revisions []*Revision) []object {
 
 // checkFiles returns an error unless the depot still has the files and entries of a version whose body is open.
 func (r *Release) checkFiles(v *Revision) error {
-	lacksFiles := v.Files != 0 && len(r.objectsOf(kindFiles, v.Files)) < len(v.body.Files.MACs)
+	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.objectsOf(kindFiles, v.Files), object.isPatch)) < len(v.body.Files.MACs)
 	begun := r.revision(v.Entries)
 	if lacksFiles || begun != nil && len(r.objectsOf(kindEntries, v.Entries)) < begun.EntryParts {
 		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of %s", v.Mark()).WithSteps(remedy.Fix("publish them again with fleet run --release"))
@@ -253,7 +242,7 @@ func (r *Release) checkFiles(v *Revision) error {
 func (v *Revision) uses(o object) bool {
 	switch o.kind {
 	case kindFiles:
-		return o.number == v.Files
+		return o.number == v.Files || o.number == v.Number // a promotion can have a patch
 	case kindEntries, kindCopies:
 		return o.number == v.Entries
 	}

@@ -65,3 +65,11 @@ func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
 		}
 	}
 }
+
+func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk", "v2 good role=kiosk", "v3 good role=kiosk", "v4 good role=kiosk")
+	r.addMachine("asleep", 1, "4 waiting")
+	if kept := r.withInstalled(r.needed(fewestGood)); len(kept) != 3 || kept[2].Version != "v1" {
+		t.Errorf("%d versions keep their files, want v4, v3 and v1", len(kept))
+	}
+}
