@@ -75,9 +75,6 @@ func (op *uninstaller) deleteOnlyRecord(ctx context.Context, missing error) erro
 	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
 		return err
 	}
-	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
-		return err
-	}
 	return op.progress.Step(ctx, "files", func(context.Context) (bool, string, error) {
 		return true, "only the machine record was deleted, because " + missing.Error(), nil
 	})
