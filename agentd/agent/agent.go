@@ -37,6 +37,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/activity"
 	"fleet.example/fleet/agentd/capacity"
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/check"
@@ -367,6 +368,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
+	a.sessions.Activity = &activity.Record{Path: filepath.Join(a.Dirs.Data, place.ActivityFile), Syslog: activity.SystemSyslog(), Log: a.Log}
 	a.sessions.Halted = a.haltsOrders
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()

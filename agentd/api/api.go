@@ -39,6 +39,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/activity"
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/login"
@@ -145,6 +146,7 @@ var agentRoutes = []route{
 	{"POST", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceCleanup, fullToken, (*Server).cleanWorkspace},
 	{"GET", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceUnsaved, fullToken, (*Server).unsavedInWorkspace},
 	{"GET", wire.PathWatch, anyToken, (*Server).watch},
+	{"GET", wire.PathActivity, fullToken, (*Server).listActivity},
 	{"GET", wire.PathLogs, fullToken, (*Server).logs},
 	{"POST", wire.PathStop, fullToken, (*Server).stop},
 	{"POST", wire.PathStart, fullToken, (*Server).start},
@@ -225,6 +227,7 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 			return
 		}
 		ctx := session.InMeeting(login.With(r.Context(), grant.Login), grant.Meeting)
+		ctx = activity.WithActor(ctx, grant.By)
 		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
 	})
 }

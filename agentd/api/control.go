@@ -45,7 +45,7 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 	if s.awaitsGroups(r, req.Login != nil) {
 		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
-	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Meeting: r.Header.Get(wire.HeaderMeeting)}
+	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Meeting: r.Header.Get(wire.HeaderMeeting), By: s.actorFor(r, req.By)}
 	if grant.Meeting != "" { // a meeting has no SSH login, so it gets the one that orders have
 		grant.Login, _ = login.Kept(s.Sessions.Dirs().Data) // the start of the meeting has logged the error
 	}

@@ -55,12 +55,15 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
 		return listFiles(w, c, f, p)
 	case r.Method == http.MethodGet:
 		err = readFile(w, r, c, f, p)
+		s.recordOnce(r, operation(wire.ActivityFile, "read", p), err)
 	case r.Method == http.MethodPut:
 		err = s.writeFile(w, r, c, f, p, q)
+		s.record(r, operation(wire.ActivityFile, "write", p), err)
 	case r.Method == http.MethodDelete:
 		if err = f.Remove(p, unquote(r.Header.Get("If-Match")), q.Has("recursive")); err == nil {
 			w.WriteHeader(http.StatusNoContent)
 		}
+		s.record(r, operation(wire.ActivityFile, "remove", p), err)
 	default:
 		return refuse(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method)
 	}

@@ -41,6 +41,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	to := r.URL.Query().Get("to")
 	far, err := dialTarget(r.Context(), f, to)
 	release()
+	s.recordOnce(r, operation(wire.ActivityForward, "to", to), err)
 	if err != nil {
 		return targetError(to, err)
 	}

@@ -17,6 +17,7 @@ func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs the header Upgrade: "+wire.UpgradeReverse)
 	}
 	l, leave, err := s.reverses.Open(r.PathValue("id"), s.Sessions.Account.Expand(r.URL.Query().Get("listen")))
+	s.recordOnce(r, operation(wire.ActivityForward, "from", r.URL.Query().Get("listen")), err)
 	if err != nil {
 		return err
 	}

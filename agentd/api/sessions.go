@@ -146,6 +146,7 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 	if err := s.Sessions.Signal(r.Context(), id, req.Signal); err != nil {
 		return sessionError(err)
 	}
+	s.record(r, wire.Activity{ID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
 	s.Logger.Info("session signalled", "session", id, "signal", strings.ToUpper(req.Signal))
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
@@ -193,6 +194,7 @@ func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return sessionError(err)
 	}
+	s.recordAttach(r, id)
 	return s.stream(w, r, id, host, nil)
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/agentd/login"
@@ -35,10 +37,12 @@ which you run this command. fleet runs it once on each SSH connection.`,
 			l := login.ReadFrom(ctx, acct.Home, opts.process)
 			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
 			if opts.keep {
+				// Orders come from other people too.
+				l.Env = slices.DeleteFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "SUDO_") })
 				return login.Keep(d.Data, l)
 			}
 			for {
-				minted, err := newToken(ctx, d.Runtime, wire.TokenMint{Login: l})
+				minted, err := newToken(ctx, d.Runtime, wire.TokenMint{Login: l, By: actorOf(c)})
 				if err == nil {
 					_, err = c.Stdout.Println(minted.Token)
 					return err
@@ -53,6 +57,14 @@ which you run this command. fleet runs it once on each SSH connection.`,
 				}
 			}
 		}}
+}
+
+// actorOf returns the person who runs this command, for the activity record.
+func actorOf(c *command.Call) wire.Actor {
+	if user := c.Getenv("SUDO_USER"); user != "" {
+		return wire.Actor{Name: user, Source: wire.SourceSudo}
+	}
+	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonVariable), Source: wire.SourceClaimed}
 }
 
 // keepLogin saves the umask, the limits and the general variables of this shell for orders, as fleet install does for

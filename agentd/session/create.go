@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/agentd/activity"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -73,7 +74,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting}
+		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting, By: activity.ActorOf(ctx)}
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	rec.files = map[string][]byte{shim.UploadFile: o.Upload, shim.CarryFile: o.Carry}
 	cfg.Input, cfg.Script = o.Input, o.Script
@@ -109,7 +110,11 @@ func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, 
 			return err
 		}
 	}
-	defer func() { m.noteStart(err) }()
+	m.recordStart(ctx, rec)
+	defer func() {
+		m.noteStart(err)
+		m.recordFailedStart(rec.ID, err)
+	}()
 	if cfg.Dir, err = m.makeDir(rec); err != nil {
 		return err
 	}

@@ -213,6 +213,7 @@ func (m *Manager) resume(r *record) {
 
 // sessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
 func (m *Manager) sessionEnded(id string, order bool) {
+	m.recordEnd(id)
 	if order {
 		m.clearAbandoned(id)
 	}

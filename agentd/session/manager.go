@@ -28,6 +28,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/activity"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
@@ -64,7 +65,8 @@ type Manager struct {
 	Host      string
 	Machine   func() string
 	Log       hclog.Logger
-	Changed   func() // called when the result of Unusable has changed
+	Activity  *activity.Record // can be nil
+	Changed   func()           // called when the result of Unusable has changed
 	// Started, if it is not nil, is called after a session has started. It must not block.
 	Started func()
 	// Ended, if it is not nil, is called after the session of an order has ended. It must not block.
@@ -101,19 +103,20 @@ type Manager struct {
 // record is the content of the file "record" in a session's directory. It never contains the
 // environment or the input of the command. Older agents ignore unknown fields.
 type record struct {
-	ID              string    `json:"id"`
-	Argv0           string    `json:"argv0"`
-	Argv            []string  `json:"argv,omitempty"` // see shownArgv
-	ArgvCut         bool      `json:"argv_cut,omitempty"`
-	Workspace       string    `json:"workspace,omitempty"`
-	StartedAt       wire.Time `json:"started_at"`
-	PTY             bool      `json:"pty"`
-	Socket          string    `json:"socket"`
-	Token           string    `json:"token"`
-	AcceptsHandover bool      `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
-	Order           string    `json:"order,omitempty"` // the ID of the order that started the session
-	Alone           bool      `json:"alone,omitempty"` // see Order.Alone
-	Meeting         *Meeting  `json:"meeting,omitempty"`
+	ID              string     `json:"id"`
+	Argv0           string     `json:"argv0"`
+	Argv            []string   `json:"argv,omitempty"` // see shownArgv
+	ArgvCut         bool       `json:"argv_cut,omitempty"`
+	Workspace       string     `json:"workspace,omitempty"`
+	StartedAt       wire.Time  `json:"started_at"`
+	PTY             bool       `json:"pty"`
+	Socket          string     `json:"socket"`
+	Token           string     `json:"token"`
+	AcceptsHandover bool       `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
+	Order           string     `json:"order,omitempty"` // the ID of the order that started the session
+	Alone           bool       `json:"alone,omitempty"` // see Order.Alone
+	Meeting         *Meeting   `json:"meeting,omitempty"`
+	By              wire.Actor `json:"by,omitzero"`
 
 	files map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
@@ -161,7 +164,7 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.Machine(), Host: m.Host, Workspace: r.Workspace,
-		Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+		By: r.By, Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	if r.Meeting != nil {
 		s.Person = r.Meeting.Person
 	}

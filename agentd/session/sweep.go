@@ -79,6 +79,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 			e.at = st.ModTime()
 			m.clearAbandoned(id)
 		}
+		m.recordEnd(id)
 		all = append(all, e)
 	}
 	sort.Slice(all, func(i, j int) bool { return all[i].at.After(all[j].at) })

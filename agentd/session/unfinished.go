@@ -80,7 +80,9 @@ func (m *Manager) startCarried(ctx context.Context, r record, cfg *shim.Config, 
 	}
 	m.useCarrier(cfg)
 	cfg.Dir = dir
+	m.recordStart(ctx, r)
 	err = m.startIn(ctx, cfg)
+	m.recordFailedStart(r.ID, err)
 	m.noteStart(err)
 	m.background.Go(func() { m.keepGoing(r.ID) }) // also after ErrUnclear
 	return err

@@ -23,6 +23,7 @@ import (
 type sessionsOptions struct {
 	running bool
 	watch   bool
+	since   string
 }
 
 var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true}
@@ -36,24 +37,34 @@ func sessionsCommand(via reach.Reach) *command.Command {
 		Help: `A terminal shows as much of COMMAND as fits, and a pipe gets all of it. Only --json has the scripts
 with which fleet itself runs a command or maintains the agent.
 
+--since reads the activity record instead: who has started which session, order, copy or
+forward, and with which result. It holds about a year. PERSON comes from sudo or from a
+signature, unless it begins with "claimed:". Root and the agent's account can alter the record.
+
 With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
 		Max: -1,
 		Flags: command.ListFlags().With(
 			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
+			command.String(&opts.since, "since", "", "list who has done what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
 		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
 		Run: func(ctx context.Context, c *command.Call) error { return runSessions(ctx, c, via, opts) },
 	}
 }
 
-func (opts *sessionsOptions) fitsMux(c *command.Call) bool { return fanout.NamesOne(c) && !opts.watch }
+func (opts *sessionsOptions) fitsMux(c *command.Call) bool {
+	return fanout.NamesOne(c) && !opts.watch && opts.since == ""
+}
 
 func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts sessionsOptions) error {
 	selection, err := sessionsSpec.Parse(c)
 	if err != nil {
 		return err
+	}
+	if opts.since != "" {
+		return runSessionsSince(ctx, c, via, selection, opts)
 	}
 	if opts.watch && c.JSON {
 		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
@@ -153,6 +164,8 @@ func sessionWords(s wire.Session) []string {
 	}
 	if s.Person != "" {
 		text += " (by " + s.Person + ")"
+	} else if s.By.Source == wire.SourceSudo {
+		text += " (by " + s.By.Name + ")"
 	}
 	switch {
 	case s.Survivors:

@@ -181,11 +181,11 @@ func connectionEnded(ctx context.Context, err error) bool {
 	return err != nil && ctx.Err() == nil && !errors.As(err, new(*fault.Error))
 }
 
-// LoginRefused reports whether an SSH server has refused the login. Nothing may try again then, because servers ban an
+// LoginRefused reports whether an SSH server or sudo has refused the login. Nothing may try again then, because servers ban an
 // address after a few refusals. A meeting that has ended counts too.
 func LoginRefused(err error) bool {
 	f := fault.Of(err)
-	return f != nil && (f.Code == wire.CodeAuthFailed || f.Code == wire.CodeMeetingEnded)
+	return f != nil && (wire.RefusesLogin(f.Code) || f.Code == wire.CodeMeetingEnded)
 }
 
 // unreached returns the error to report for a request that got no response.

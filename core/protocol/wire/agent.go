@@ -151,6 +151,7 @@ type TokenMint struct {
 	Workspace string    `json:"workspace,omitempty"`  // limits the token to a workspace
 	LifetimeS float64   `json:"lifetime_s,omitempty"` // 0 selects the agent's default
 	Login     *SSHLogin `json:"login,omitempty"`      // inherited by processes that are started with the token
+	By        Actor     `json:"by,omitzero"`          // for the activity record
 }
 
 // TokenMinted answers a TokenMint.

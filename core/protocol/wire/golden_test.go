@@ -10,6 +10,8 @@ import (
 // The golden files show every change to a document. Only new fields are allowed.
 func TestDocumentsKeepTheirFields(t *testing.T) {
 	golden.Documents(t, map[string]any{
+		"activities":        wire.Activities{Schema: wire.SchemaActivities},
+		"activity":          wire.Activity{Schema: wire.SchemaActivity},
 		"agent":             wire.AgentStatus{Schema: wire.SchemaAgent},
 		"agent-facts":       wire.AgentFacts{Schema: wire.SchemaAgentFacts},
 		"audit":             wire.Audit{Schema: wire.SchemaAudit},

@@ -102,6 +102,8 @@ type Session struct {
 	// Person is set for a meeting, and for the sessions that were started over it. It names the person who asked for the
 	// meeting, or else that person's key.
 	Person string `json:"person,omitempty"`
+	// By is the person who has started the session. Older agents omit it.
+	By Actor `json:"by,omitzero"`
 	// CutOff says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled or OrderShutDown.
 	CutOff string `json:"cut_off,omitempty"`
 	// Survivors means that the session still runs, because SIGKILL has not ended all processes of its job.

@@ -61,6 +61,9 @@ const MaxRuntimeDir = 103 - len("/s_0123456789.sock")
 // are too long for socket paths. Because /tmp is shared, another account may create the directory first.
 const SharedRuntime = "/tmp/fleet-agent-"
 
+// RootData is the data directory of root's agent in system scope. fleet uses no other directory through sudo.
+const RootData = "/var/lib/fleet-agent/root"
+
 // Names of the files and subdirectories in the data directory.
 const (
 	ServiceFile        = "service.json"
@@ -104,6 +107,8 @@ const (
 	SkippedVersionFile = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package guard
 	NoMeetingsFile     = "no-meetings"     // while this file exists, the machine refuses meetings
+	ActivityFile       = "activity.jsonl"  // who has done what; see package activity
+	SudoFile           = "through-sudo"    // people come through sudo, so the team's keys stay out of root's authorized_keys
 	ListenFile         = "listen"          // the loopback address of the agent's API, if it has one
 )
 

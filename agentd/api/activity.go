@@ -1,0 +1,78 @@
+package api
+
+import (
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// maxTarget limits a path or port in the activity record, in bytes.
+const maxTarget = 4 << 10
+
+// actorFor returns the person for a new token. A meeting and the gateway set their headers themselves, and override what the
+// client has stated. Only root can state that a name comes from sudo.
+func (s *Server) actorFor(r *http.Request, stated wire.Actor) wire.Actor {
+	if meeting := r.Header.Get(wire.HeaderMeeting); meeting != "" {
+		by, _ := s.Sessions.StartedBy(meeting)
+		return by
+	}
+	if user := r.Header.Get(wire.HeaderSudoUser); user != "" {
+		stated = wire.Actor{Name: user, Source: wire.SourceSudo}
+	}
+	switch {
+	case stated.Name == "":
+		return wire.Actor{}
+	case stated.Source == wire.SourceSudo && os.Geteuid() == 0:
+		return wire.Actor{Name: stated.Name, Source: wire.SourceSudo}
+	}
+	return wire.Actor{Name: stated.Name, Source: wire.SourceClaimed}
+}
+
+// operation describes an activity that is not a session.
+func operation(kind, verb, target string) wire.Activity {
+	return wire.Activity{Kind: kind, Argv: []string{verb, target[:min(len(target), maxTarget)]}, ArgvCut: len(target) > maxTarget}
+}
+
+// record records an operation with its result.
+func (s *Server) record(r *http.Request, a wire.Activity, err error) {
+	a.Result = activity.Result(err == nil)
+	s.Sessions.Activity.Add(r.Context(), a)
+}
+
+// recordOnce is like record, for an operation that clients repeat by themselves.
+func (s *Server) recordOnce(r *http.Request, a wire.Activity, err error) {
+	a.Result = activity.Result(err == nil)
+	s.Sessions.Activity.AddOnce(r.Context(), a)
+}
+
+// recordAttach records that a person can now type into another person's session.
+func (s *Server) recordAttach(r *http.Request, id string) {
+	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activity.ActorOf(r.Context()) {
+		s.recordOnce(r, wire.Activity{ID: id, Kind: wire.ActivityAttach}, nil)
+	}
+}
+
+// recordCopy records the start of a copy, and returns the function that records its end.
+func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest) (ended func(copied bool)) {
+	a := operation(wire.ActivityCopy, "to", string(req.Path))
+	if req.Op == wire.TreeSend {
+		a.Argv[0] = "from"
+	}
+	a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
+	s.Sessions.Activity.Add(r.Context(), a)
+	return func(copied bool) { s.Sessions.Activity.End(a.ID, time.Now(), activity.Result(copied), nil) }
+}
+
+func (s *Server) listActivity(w http.ResponseWriter, r *http.Request) error {
+	since, err := time.Parse(time.RFC3339, r.URL.Query().Get("since"))
+	if err != nil {
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "since must be a time in RFC 3339")
+	}
+	s.Sessions.RecordEnds()
+	w.Header().Set("Content-Type", "application/jsonl")
+	return s.Sessions.Activity.WriteSince(w, since) // after the first line, the client finds the error as the last one
+}

@@ -1,0 +1,83 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// endRecordedFile is an empty file in a session's directory. It says that the activity record has the session's end. A
+// crash before its creation only repeats that line.
+const endRecordedFile = "end-recorded"
+
+// recordStart comes before the start, because the command may end the agent.
+func (m *Manager) recordStart(ctx context.Context, r record) {
+	a := wire.Activity{ID: r.ID, Kind: wire.ActivitySession, Order: r.Order, Argv: r.Argv, ArgvCut: r.ArgvCut}
+	switch {
+	case r.holdsMeeting():
+		a.Kind = wire.ActivityMeeting
+		a.Argv = nil
+	case r.Order != "":
+		a.Kind = wire.ActivityOrder
+	case len(r.Argv) == 0:
+		a.Argv = []string{r.Argv0}
+	}
+	m.Activity.Add(ctx, a)
+}
+
+// recordFailedStart records the end of a session if the error of its start says that it does not exist.
+func (m *Manager) recordFailedStart(id string, err error) {
+	if err != nil && !errors.Is(err, ErrUnclear) {
+		m.Activity.End(id, time.Now(), activity.Result(false), nil)
+	}
+}
+
+// recordEnd records the end of a session, unless the session still runs or its end is recorded.
+func (m *Manager) recordEnd(id string) {
+	dir := m.dirOf(id)
+	if m.Activity == nil || shim.Marked(dir, endRecordedFile) {
+		return
+	}
+	o := m.Outcome(id)
+	if _, err := m.load(id); err != nil { // a sweep has removed the session, so the outcome says nothing
+		return
+	}
+	at := time.Now()
+	if exit, err := shim.ReadExit(dir); err == nil {
+		at = exit.At.Time
+	}
+	recorded := false
+	switch o.State {
+	case wire.SessionExited:
+		recorded = m.Activity.End(id, at, cmp.Or(o.CutOff, activity.Result(o.Exit == 0)), &o.Exit)
+	case wire.SessionGone:
+		recorded = m.Activity.End(id, at, wire.SessionGone, nil)
+	}
+	if recorded {
+		os.WriteFile(filepath.Join(dir, endRecordedFile), nil, 0o600)
+	}
+}
+
+// RecordEnds brings the activity record up to date. Nothing announces the end of a session from an earlier agentd.
+func (m *Manager) RecordEnds() {
+	ids, _ := m.ids() // a sweep reports the error
+	for _, id := range ids {
+		m.recordEnd(id)
+	}
+}
+
+// StartedBy returns the person who has started a session, and whether an order has started it.
+func (m *Manager) StartedBy(id string) (by wire.Actor, isOrder bool) {
+	r, err := m.load(id)
+	if err != nil {
+		return by, false
+	}
+	return r.By, r.Order != ""
+}

@@ -1,0 +1,108 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/screen"
+)
+
+// runSessionsSince prints the activity records of the selected machines.
+func runSessionsSince(ctx context.Context, c *command.Call, via reach.Reach, selection *fanout.Selection, opts sessionsOptions) error {
+	if opts.running || opts.watch {
+		return fault.Usagef("--since cannot be used with --running or --watch")
+	}
+	since, err := ask.ParseSince(opts.since, time.Now())
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return listActivities(ctx, one, via, since)
+	}
+	table := func(done []fanout.Done) error { return printActivities(c, done, since) }
+	return selection.Each(ctx, c, machines, list, table)
+}
+
+func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since time.Time) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	list, err := agent.Activities(ctx, since)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if one.JSONLines {
+		for _, a := range list.Activities {
+			a.Schema = wire.SchemaActivity
+			if err := one.Print(one.About(a)); err != nil {
+				return fanout.Outcome{}, err
+			}
+		}
+		return fanout.Outcome{Printed: true}, nil
+	}
+	outcome := fanout.Outcome{Document: list}
+	outcome.Show = func(c *command.Call) error {
+		return printActivities(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, since)
+	}
+	return outcome, nil
+}
+
+// printActivities prints one table, and says if a record does not cover the whole time.
+func printActivities(c *command.Call, done []fanout.Done, since time.Time) error {
+	g := &screen.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}}
+	shortest := ""
+	for _, d := range done {
+		list, ok := d.Document.(*wire.Activities)
+		if !ok {
+			continue
+		}
+		if list.BeginsAt.After(since) {
+			shortest = d.Label()
+			since = list.BeginsAt.Time
+		}
+		for _, a := range list.Activities {
+			text := sessionCommand(wire.Session{Argv0: "-", Argv: a.Argv, ArgvCut: a.ArgvCut, Order: a.Order})
+			if a.Order != "" {
+				text += " (order " + a.Order + ")"
+			}
+			g.Add(screen.Words(d.Label(), a.At.Local().Format(time.DateTime), personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text)...)
+		}
+	}
+	if len(g.Rows) == 0 {
+		c.Notef("nothing is recorded for that time")
+		return nil
+	}
+	if shortest != "" {
+		defer c.Notef("the record of %s reaches back only to %s", shortest, since.Local().Format(time.DateTime))
+	}
+	return g.Write(screen.Of(c))
+}
+
+// personWords puts the mark of a claim first, because a narrow column loses its end.
+func personWords(by wire.Actor) string {
+	if by.Source == wire.SourceClaimed {
+		return "claimed:" + by.Name
+	}
+	return cmp.Or(by.Name, by.Key, "-")
+}
+
+func resultWords(a wire.Activity) string {
+	if a.Exit != nil && *a.Exit != 0 {
+		return fmt.Sprintf("%s (%d)", a.Result, *a.Exit)
+	}
+	return cmp.Or(a.Result, "-")
+}

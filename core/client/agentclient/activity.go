@@ -1,0 +1,67 @@
+package agentclient
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// maxActivities is more than a full record holds.
+const maxActivities = wire.MaxActivityRecord / 64
+
+// Activities returns what people have begun on the machine from a time on.
+func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activities, error) {
+	resp, err := c.request(ctx, http.MethodGet, wire.PathActivity+"?since="+since.UTC().Format(time.RFC3339), nil, "")
+	if fault.CodeOf(err) == wire.CodeNotFound {
+		return nil, tooold.Agent(c.Machine, "to keep an activity record")
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	list, err := readActivities(steady(resp.Body), since)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the activity record: %w", err)
+	}
+	return list, nil
+}
+
+// readActivities joins each start with its end.
+func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
+	list := &wire.Activities{Schema: wire.SchemaActivities, Activities: []wire.Activity{}}
+	open := map[string]int{} // the indexes of the activities without an end
+	lines := bufio.NewScanner(io.LimitReader(r, wire.MaxActivityRecord+1))
+	lines.Buffer(nil, wire.MaxActivityLine)
+	for lines.Scan() {
+		var a wire.Activity
+		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Kind+a.ID == "" || len(list.Activities) == maxActivities {
+			return nil, cmp.Or(lines.Err(), errors.New("the agent's answer is incomplete or invalid"))
+		}
+		if list.BeginsAt.IsZero() {
+			list.BeginsAt = a.At
+		}
+		switch i, isOpen := open[a.ID]; {
+		case a.Kind == "" && isOpen:
+			list.Activities[i].EndedAt = a.EndedAt
+			list.Activities[i].Result = a.Result
+			list.Activities[i].Exit = a.Exit
+			delete(open, a.ID)
+		case a.Kind != "" && !a.At.Before(since):
+			if a.Result == "" {
+				open[a.ID] = len(list.Activities)
+			}
+			list.Activities = append(list.Activities, a)
+		}
+	}
+	return list, lines.Err()
+}

@@ -1,0 +1,70 @@
+package wire
+
+// PathActivity returns the agent's activity record as JSON lines, each an Activity. The parameter "since" is a time in RFC 3339.
+const PathActivity = "/v1/activity"
+
+// The schemas of fleet sessions --since.
+const (
+	SchemaActivity   = "fleet.activity/v1"
+	SchemaActivities = "fleet.activities/v1"
+)
+
+// The limits of the activity record, in bytes.
+const (
+	MaxActivityRecord = 16 << 20
+	MaxActivityLine   = 32 << 10
+)
+
+// ClaimedPersonVariable tells agentd login the name that the client claims. A released agentd would refuse a flag.
+const ClaimedPersonVariable = "FLEET_CLAIMED_PERSON"
+
+// Values of Actor.Source.
+const (
+	SourceSudo      = "sudo"      // the name is the account that has called sudo
+	SourceSignature = "signature" // the name is the one that the machine's signers have for the key
+	SourceClaimed   = "claimed"   // only the client says so
+	SourceUnknown   = "unknown"
+)
+
+// Actor is the person who has done something on a machine.
+type Actor struct {
+	Name   string `json:"name,omitempty"`
+	Source string `json:"source"`
+	Key    string `json:"key,omitempty"` // the fingerprint, with SourceSignature
+}
+
+// Values of Activity.Kind.
+const (
+	ActivitySession = "session"
+	ActivityOrder   = "order"
+	ActivityMeeting = "meeting"
+	ActivityAttach  = "attach" // to another person's session
+	ActivitySignal  = "signal"
+	ActivityCopy    = "copy"
+	ActivityFile    = "file"
+	ActivityForward = "forward"
+)
+
+// Activity says who has done what. In the agent's record, a line without a kind has the end of the activity with its ID.
+type Activity struct {
+	Schema  string   `json:"schema,omitempty"`
+	ID      string   `json:"id,omitempty"` // of the session or copy
+	Kind    string   `json:"kind,omitempty"`
+	At      Time     `json:"at,omitzero"`
+	By      Actor    `json:"by,omitzero"`
+	Order   string   `json:"order,omitempty"`
+	Argv    []string `json:"argv,omitempty"` // a command, or an operation with its target
+	ArgvCut bool     `json:"argv_cut,omitempty"`
+	EndedAt Time     `json:"ended_at,omitzero"`
+	// Result is "ok", "failed", SessionGone or a value of Session.CutOff. It is empty if no end is recorded.
+	Result string `json:"result,omitempty"`
+	Exit   *int   `json:"exit,omitempty"`
+}
+
+// Activities is the output of fleet sessions --since, oldest first.
+type Activities struct {
+	Schema string `json:"schema"`
+	// BeginsAt is the time of the record's oldest entry. The machine knows nothing about earlier times.
+	BeginsAt   Time       `json:"begins_at,omitzero"`
+	Activities []Activity `json:"activities"`
+}

@@ -1,0 +1,36 @@
+package wire
+
+import (
+	"fmt"
+	"io"
+)
+
+// The codes of a login that works, but does not get through sudo.
+const (
+	CodeSudoPassword      = "sudo_password" // sudo asks for a password, and has got none
+	CodeSudoWrongPassword = "sudo_wrong_password"
+	CodeSudoRefused       = "sudo_refused"
+)
+
+// RefusesLogin reports whether an error code is a refusal by sshd or sudo. Repeating the attempt can lock the person out.
+func RefusesLogin(code string) bool {
+	return code == CodeAuthFailed || code == CodeSudoPassword || code == CodeSudoWrongPassword || code == CodeSudoRefused
+}
+
+const (
+	// GatewayVerb makes fleet-plugins serve SSH on its standard input and output, for a person who has passed sudo.
+	GatewayVerb = "gateway"
+	// GatewayReady is the line that the gateway prints before the handshake.
+	GatewayReady = "fleet gateway\n"
+	// HeaderSudoUser names that person's account in a request for a token.
+	HeaderSudoUser = "Fleet-Sudo-User"
+)
+
+// SudoPassword is a password together with the only host that may get it.
+type SudoPassword struct {
+	Text    []byte `json:"text"`
+	HostKey string `json:"host_key"` // a fingerprint
+}
+
+// Format keeps the password out of all messages.
+func (SudoPassword) Format(f fmt.State, _ rune) { io.WriteString(f, "[redacted]") }
