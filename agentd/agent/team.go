@@ -18,7 +18,7 @@ import (
 func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 	logins := func(list signerfile.TeamList) error {
 		return reserve.Retry(a.Dirs.Data, func() error {
-			_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), list)
+			_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), authorizedkeys.Wanted(a.Dirs.Data, list))
 			return err
 		})
 	}

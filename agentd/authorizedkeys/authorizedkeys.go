@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -32,6 +33,15 @@ const (
 
 // Path returns sshd's default file for an account.
 func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_keys") }
+
+// Wanted returns the list for Sync. It asks for no new block if people reach the agent in "data" through sudo, because
+// the block would let them log in as root.
+func Wanted(data string, list signerfile.TeamList) signerfile.TeamList {
+	if _, err := os.Lstat(filepath.Join(data, place.SudoFile)); err == nil {
+		list.AuthorizedKeys = false
+	}
+	return list
+}
 
 // Result says what Sync found and did.
 type Result struct {

@@ -94,7 +94,7 @@ func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
 func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err error) {
 	var result authorizedkeys.Result
 	err = reserve.Retry(data, func() (err error) {
-		result, err = authorizedkeys.Sync(path, list)
+		result, err = authorizedkeys.Sync(path, authorizedkeys.Wanted(data, list))
 		return err
 	})
 	if err == nil && len(result.Former) > 0 {

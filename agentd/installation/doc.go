@@ -28,6 +28,8 @@
 //   - `service.json`: scope, service manager, and how to start the service.
 //   - `host`, `shared` (user scope): the host that last ran the agent, and whether another host has used this home.
 //   - `service/`: the script that starts the agent under plain or OpenRC, and its state.
+//   - `activity.jsonl`: who has done what. See package activity.
+//   - `through-sudo`: while it exists, the agent adds no block of the team's keys to authorized_keys.
 //   - `no-meetings`: while it exists, the machine refuses meetings.
 //   - `listen`: address of the loopback port.
 //   - `latch`: a person stopped the agent.

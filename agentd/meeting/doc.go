@@ -13,5 +13,7 @@
 //     streams nor an idle connection keeps a meeting open.
 //  5. A lost stream loses nothing. The process keeps one stream waiting at the depot, and sessions belong to the agent.
 //
+// The gateway is the same SSH server on standard input and output, for a person who has passed sudo. See gateway.go.
+//
 // The package must not know the plane, or what travels on a stream.
 package meeting

@@ -152,7 +152,7 @@ func (m *meeting) attend(ctx context.Context, end context.CancelCauseFunc) {
 			return
 		}
 		serving.Go(func() {
-			if !m.serve(ctx, stream) {
+			if !m.server().serve(ctx, stream) {
 				backoff.Sleep(ctx, strangerPause)
 			}
 			<-slots

@@ -32,6 +32,20 @@ const (
 // streamLocal is the type of a channel to a UNIX socket. See section 2.4 of the file PROTOCOL of OpenSSH.
 const streamLocal = "direct-streamlocal@openssh.com"
 
+// server is an SSH server in front of the agent's sockets. A meeting and the gateway each have one.
+type server struct {
+	config *ssh.ServerConfig
+	dial   func(ctx context.Context, socket string) (net.Conn, error)
+	origin http.Header // tells the agent who asks for a token
+	use    func() (done func())
+	// session serves an SSH session. It is nil at a meeting.
+	session func(ssh.NewChannel)
+}
+
+func (m *meeting) server() *server {
+	return &server{config: m.config, dial: m.host.dial, origin: http.Header{wire.HeaderMeeting: {m.session}}, use: m.use}
+}
+
 func serverConfig(hostKey ssh.Signer, guest ssh.PublicKey) *ssh.ServerConfig {
 	config := &ssh.ServerConfig{
 		ServerVersion: "SSH-2.0-fleet",
@@ -60,7 +74,7 @@ func (w watched) Read(p []byte) (int, error) {
 }
 
 // serve is the SSH server of one joined stream. It reports whether the person has logged in.
-func (m *meeting) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
+func (s *server) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 	var work sync.WaitGroup
 	defer work.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -70,7 +84,7 @@ func (m *meeting) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 		stream.Close()
 	})
 	late := time.AfterFunc(loginWithin, cancel)
-	conn, channels, requests, err := ssh.NewServerConn(watched{stream}, m.config)
+	conn, channels, requests, err := ssh.NewServerConn(watched{stream}, s.config)
 	late.Stop()
 	if err != nil {
 		return false
@@ -86,7 +100,7 @@ func (m *meeting) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 		open.Add(1)
 		work.Go(func() {
 			defer open.Add(-1)
-			m.serveChannel(ctx, request)
+			s.serveChannel(ctx, request)
 		})
 	}
 	return true
@@ -104,7 +118,11 @@ func keepAlive(ctx context.Context, conn ssh.Conn) {
 }
 
 // serveChannel connects a channel to the socket of the agent that it names.
-func (m *meeting) serveChannel(ctx context.Context, request ssh.NewChannel) {
+func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
+	if request.ChannelType() == "session" && s.session != nil {
+		s.session(request)
+		return
+	}
 	var to struct {
 		Socket, Reserved string
 		Port             uint32
@@ -115,7 +133,7 @@ func (m *meeting) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		return
 	}
 	dialing, cancel := context.WithTimeout(ctx, dialWithin)
-	agent, err := m.host.dial(dialing, to.Socket)
+	agent, err := s.dial(dialing, to.Socket)
 	cancel()
 	if err != nil {
 		request.Reject(ssh.ConnectionFailed, "the agent does not answer")
@@ -127,7 +145,7 @@ func (m *meeting) serveChannel(ctx context.Context, request ssh.NewChannel) {
 	if err != nil {
 		return
 	}
-	person := &usedChannel{Channel: channel, use: m.use}
+	person := &usedChannel{Channel: channel, use: s.use}
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
@@ -135,7 +153,7 @@ func (m *meeting) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		agent.SetReadDeadline(time.Unix(1, 0)) // what the person has sent still reaches the agent
 	}()
 	if to.Socket == place.MintSocket {
-		m.passMint(person, agent)
+		s.passMint(person, agent)
 	} else {
 		splice(person, agent)
 	}
@@ -177,7 +195,7 @@ func splice(person *usedChannel, agent net.Conn) {
 }
 
 // passMint passes on the requests for the identity and for a token. It ends at any other request.
-func (m *meeting) passMint(person io.ReadWriter, agent net.Conn) {
+func (s *server) passMint(person io.ReadWriter, agent net.Conn) {
 	requests := bufio.NewReader(io.LimitReader(person, maxMintBytes))
 	answers := bufio.NewReader(agent)
 	for {
@@ -188,7 +206,7 @@ func (m *meeting) passMint(person io.ReadWriter, agent net.Conn) {
 		if call := r.Method + " " + r.RequestURI; call != "GET "+wire.PathIdentity && call != "POST "+wire.PathTokens {
 			return
 		}
-		r.Header = http.Header{wire.HeaderMeeting: {m.session}}
+		r.Header = s.origin
 		agent.SetDeadline(time.Now().Add(loginWithin))
 		if r.Write(agent) != nil {
 			return

@@ -51,6 +51,9 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	if name == firstparty.Program && len(args) == 3 && args[1] == wire.PatchVerb {
 		return patch.Main(args[2], os.Stdin, stdout, stderr)
 	}
+	if name == firstparty.Program && len(args) == 4 && args[1] == wire.GatewayVerb {
+		return meeting.GatewayMain(os.Stdin, stdout, stderr, args[2], args[3])
+	}
 	plugins := firstparty.Plugins(version)
 	for _, p := range plugins {
 		if p.Description.FileName() == name {

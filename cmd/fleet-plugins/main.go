@@ -3,6 +3,7 @@
 //
 // The build runs the program as fleet-plugins to list the plugins, create the links and write plugins.lock.
 // agentd runs it to register, update and uninstall the agent, to hold a meeting, and to apply a patch.
+// fleet runs it through sudo, as the gateway.
 package main
 
 import "os"

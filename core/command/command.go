@@ -278,6 +278,9 @@ func (c *Call) Context() context.Context {
 // Input returns standard input as a reader whose reads fail when the command is interrupted.
 func (c *Call) Input() io.Reader { return textfile.Until(c.Context(), c.Stdin) }
 
+// NoInput reports whether the person has turned prompts off.
+func (c *Call) NoInput() bool { return c.noInput }
+
 // Interactive reports whether the command can prompt.
 func (c *Call) Interactive() bool {
 	return !c.noInput && IsTerminal(c.Stdin) && IsTerminal(c.Stderr)

@@ -60,7 +60,8 @@ func (e *Env) agentdScript(ctx context.Context, l operator.Link, open opener, bo
 		if refused(err) && !steps.HasCode(err, "stopped") || ctx.Err() != nil {
 			return nil, err
 		}
-		if m.matchOnDisk(ctx) != nil {
+		wouldLogInput := len(in) > 0 && steps.HasCode(err, tooold.CodeAgent) // sudo without the gateway
+		if wouldLogInput || m.matchOnDisk(ctx) != nil {
 			return nil, err
 		}
 	}

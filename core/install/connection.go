@@ -5,12 +5,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/hostshell"
@@ -36,11 +39,12 @@ type overSSH struct {
 	env   *Env
 	host  string
 	flags sshconfig.Flags
+	sudo  bool // work as root, through sudo
 }
 
 func (c *overSSH) current() *ssh.Conn { return c.Conn }
 func (c *overSSH) Destination() steps.Destination {
-	return steps.Destination{Host: c.host, Args: c.flags.Args()}
+	return steps.Destination{Host: c.host, Args: c.flags.Args(), Sudo: c.sudo}
 }
 
 func (c *overSSH) OpenAgent(ctx context.Context, dirs place.Dirs) (steps.Agent, error) {
@@ -68,7 +72,32 @@ func (c *ownedSSH) dial(ctx context.Context, confirm *ssh.Confirmation) error {
 		return err
 	}
 	c.Conn = conn
-	return nil
+	if !conn.Pinned { // the step "host-key" continues
+		return nil
+	}
+	return c.passSudo(ctx)
+}
+
+// passSudo makes the connection root's, if the operation asks for that.
+func (c *ownedSSH) passSudo(ctx context.Context) error {
+	c.sudo = c.sudo && c.Config.User != "root"
+	if !c.sudo {
+		return nil
+	}
+	err := c.BecomeRoot(ctx, nil)
+	if fault.CodeOf(err) == wire.CodeSudoPassword {
+		return c.env.SudoWithPassword(ctx, c.Conn)
+	}
+	return err
+}
+
+// markSudo tells the agent that people come through sudo. See place.SudoFile.
+func markSudo(ctx context.Context, inst *steps.Installation) error {
+	if !inst.Conn.Destination().Sudo {
+		return nil
+	}
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, place.SudoFile), []byte("\n"), 0o600, false)
+	return err
 }
 
 func (c *ownedSSH) close() {
@@ -93,7 +122,7 @@ type borrowedSSH struct {
 }
 
 func (e *Env) borrowSSH(conn *ssh.Conn, host string) *borrowedSSH {
-	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, host: host}}
+	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, host: host, sudo: conn.ThroughSudo()}}
 }
 
 // holdScript takes the lock and prints the exit status of lock.Script. It holds the lock until its input ends.

@@ -20,6 +20,12 @@ import (
 // The order matters, because agentd tests the proxy by connecting to the plane, whose URL and trust roots
 // arrive with the credential.
 func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, error) {
+	if err := op.conn.StartGateway(ctx, op.inst.Dirs); err != nil { // sudo must not log the secrets
+		return false, "", err
+	}
+	if err := markSudo(ctx, op.inst); err != nil {
+		return false, "", err
+	}
 	skipped, note, err := op.credential(ctx)
 	if err != nil {
 		return false, "", err

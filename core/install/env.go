@@ -46,6 +46,8 @@ type Env struct {
 	Team func() (*signerfile.TeamList, error)
 
 	ssh.Connector
+	// SudoWithPassword calls BecomeRoot with the person's password.
+	SudoWithPassword func(ctx context.Context, c *ssh.Conn) error
 
 	Artifacts *compose.Composer
 	// Losses has the plugins that Update removes, or may downgrade.
@@ -76,6 +78,8 @@ type Options struct {
 	Scope   string // user | system | "" to choose automatically
 	Manager string // a plugin's name, or "auto"
 	Confirm ssh.Confirmation
+	// Sudo selects root's agent, which is reached from the login through sudo.
+	Sudo bool
 	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
 	// admitted.
 	CallerRenames bool

@@ -38,7 +38,7 @@ func (c firstContact) hostKey(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	c.doc.Matched.HostKey = true
-	return false, "confirmed by " + by, nil
+	return false, "confirmed by " + by, c.conn.passSudo(ctx)
 }
 
 // recordLogin notes in the result document that the account has logged in, and which key the host has shown.

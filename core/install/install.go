@@ -55,6 +55,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 		}
 	}
 	op := &installer{env: &env, opts: o, progress: p, conn: env.newOwnedSSH(o.Host, o.SSH)}
+	op.conn.sudo = o.Sudo
 	defer op.close()
 	contact := firstContact{op.conn, o.Confirm, p.Doc}
 	for _, s := range []steps.NamedStep{

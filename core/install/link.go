@@ -13,12 +13,15 @@ import (
 // Link verifies that the host is the given machine (R5), and then stores its SSH destination. If the agent is
 // stopped, Link checks the credential file instead, because `fleet start` cannot start the agent without a
 // link.
-func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags) (operator.Link, error) {
+func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags, sudo bool) (operator.Link, error) {
 	row, err := e.Plane.Machine(ctx, machine)
 	if err != nil {
 		return operator.Link{}, err
 	}
 	m := e.newLinked(operator.Link{Machine: row.ID, Host: hostArg})
+	if sudo {
+		m.link = m.link.ThroughSudo()
+	}
 	disconnect, err := m.connectWith(ctx, flags, openToChange)
 	if err != nil {
 		return operator.Link{}, err
@@ -28,6 +31,9 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		err = m.matchOnDisk(ctx)
 	} else {
 		_, err = m.match(ctx)
+	}
+	if err == nil {
+		err = markSudo(ctx, m.inst)
 	}
 	if err != nil {
 		return operator.Link{}, err
@@ -39,7 +45,11 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 // newLink returns a link to an installation. `version` is the content hash of the installed version.
 func newLink(inst *steps.Installation, row wire.Machine, version string) operator.Link {
 	dest := inst.Conn.Destination()
-	return operator.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
+	l := operator.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
 		DataDir: inst.Dirs.Data, Runtime: inst.Dirs.Runtime, Scope: inst.Scope, Manager: inst.ManagerName(), Artifact: version,
 		Last: "ok", At: wire.TimeTextOf(time.Now())}
+	if dest.Sudo {
+		return l.ThroughSudo()
+	}
+	return l
 }

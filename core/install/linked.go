@@ -70,6 +70,7 @@ func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), e
 // connectWith is like connect, but with other ssh flags than those of the link.
 func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open opener) (disconnect func(), err error) {
 	conn := m.env.newOwnedSSH(m.link.Host, flags)
+	conn.sudo = m.link.Sudo()
 	err = m.progress.Step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if err := conn.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
 			return false, "", err

@@ -40,7 +40,7 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	}
 	if scope == place.System {
 		if f.UID != 0 && !f.Sudo {
-			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password", "--scope system requires root, but %s is not root on the machine", f.User)
+			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password; --sudo installs root's agent, and can ask for a password", "--scope system requires root, but %s is not root on the machine", f.User)
 		}
 		return checkSystemDisk(f)
 	}
@@ -123,6 +123,9 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 // account's existing installations.
 func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*steps.Installation, error) {
 	scope := op.opts.Scope
+	if op.conn.ThroughSudo() {
+		scope = place.System
+	}
 	if scope == "" {
 		existing, err := choose(preferAdmitted(all), operator.Link{})
 		if err != nil {

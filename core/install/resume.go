@@ -106,7 +106,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		if err == nil {
 			break
 		}
-		if f := fault.Of(err); f.Exit != fault.Unreachable || f.Code == wire.CodeAuthFailed || time.Now().After(end) {
+		if f := fault.Of(err); f.Exit != fault.Unreachable || wire.RefusesLogin(f.Code) || time.Now().After(end) {
 			return nil, err
 		}
 		select {

@@ -60,6 +60,9 @@ const codeNotInstalled = "not_installed"
 
 // existing returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
 func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+	if s.conn.current().ThroughSudo() {
+		onlyScope = place.System
+	}
 	scope, err := findScope(ctx, s.conn.current(), s.places.Dirs, s.link, onlyScope)
 	if err != nil {
 		return nil, err

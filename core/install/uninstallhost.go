@@ -29,10 +29,11 @@ type hostUninstaller struct {
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
-// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm, Scope, OnlyID and IgnoreMissing.
+// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Sudo, Confirm, Scope, OnlyID and IgnoreMissing.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
 	p := e.NewProgress(o.Host)
 	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope, ignoreMissing: o.IgnoreMissing, onlyID: o.OnlyID}
+	op.conn.sudo = o.Sudo
 	defer op.close()
 	contact := firstContact{op.conn, o.Confirm, p.Doc}
 	err := p.Steps(ctx, []steps.NamedStep{
@@ -44,8 +45,11 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		return p.Doc, err
 	}
 	settleKeys := func() error {
-		again := operator.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}.UninstallAtHost()
-		return e.settleKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again)
+		again := operator.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
+		if o.Sudo {
+			again = again.ThroughSudo()
+		}
+		return e.settleKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallAtHost())
 	}
 	if op.inst == nil {
 		return p.Doc, settleKeys()

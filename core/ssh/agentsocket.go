@@ -27,6 +27,9 @@ import (
 // AgentSocket opens streams to agentd's sockets over one SSH connection. Its methods can be called
 // from several goroutines.
 type AgentSocket struct {
+	// Person is the name that the client claims for the agent's activity record. Set it before the first use.
+	Person string
+
 	conn    *Conn
 	dirs    place.Dirs
 	machine string
@@ -55,6 +58,9 @@ func (a *AgentSocket) Dial(ctx context.Context) (net.Conn, error) {
 // DialChannel is like Dial, but tries only a direct SSH channel. If the server refuses the channel,
 // DialChannel neither diagnoses the cause nor falls back to the bridge program.
 func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
+	if a.conn.ThroughSudo() {
+		return a.conn.DialUnix(ctx, place.AgentSocket)
+	}
 	return a.conn.DialUnix(ctx, path.Join(a.dirs.Runtime, place.AgentSocket))
 }
 
@@ -63,6 +69,9 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 	defer cancel()
 	if a.conn.IsMeeting() {
 		return a.dialAtMeeting(ctx, socket)
+	}
+	if a.conn.ThroughSudo() {
+		return a.dialThroughSudo(ctx, socket)
 	}
 	a.mu.Lock()
 	bridge := a.bridge
@@ -173,6 +182,9 @@ func (a *AgentSocket) socketError(status int) error {
 	case 0:
 		return nil
 	case 3:
+		if a.conn.ThroughSudo() {
+			return a.conn.noGateway("")
+		}
 		return fault.New(fault.NotFound, "not_installed", "no agent is installed for %s", a.conn.Config).
 			WithHint("%s", hostshell.CommandLine(append([]string{"fleet", "install"}, a.conn.params.Args...)))
 	case 4:
@@ -213,8 +225,9 @@ func (a *AgentSocket) Mint(ctx context.Context, workspace string) (secret.Text, 
 // once, so that they take one round trip.
 func (a *AgentSocket) MintAndIdentify(ctx context.Context) (secret.Text, *wire.Identity, error) {
 	var id wire.Identity
+	request := wire.TokenMint{By: wire.Actor{Name: a.Person, Source: wire.SourceClaimed}}
 	var minted wire.TokenMinted
-	err := a.askMint(ctx, call{http.MethodGet, wire.PathIdentity, nil, &id}, call{http.MethodPost, wire.PathTokens, wire.TokenMint{}, &minted})
+	err := a.askMint(ctx, call{http.MethodGet, wire.PathIdentity, nil, &id}, call{http.MethodPost, wire.PathTokens, request, &minted})
 	return secret.Of(minted.Token), &id, err
 }
 

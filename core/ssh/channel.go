@@ -22,7 +22,11 @@ func (c *Conn) DialUnix(ctx context.Context, path string) (net.Conn, error) {
 }
 
 func (c *Conn) dialUnix(ctx context.Context, path string) (net.Conn, error) {
-	conn, err := c.client.DialContext(ctx, "unix", path)
+	client, err := c.channelOpener()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := client.DialContext(ctx, "unix", path)
 	if err == nil {
 		c.channels.Add(1)
 	}

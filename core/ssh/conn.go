@@ -91,6 +91,7 @@ type Conn struct {
 	shellMu sync.Mutex
 	idle    *shell
 
+	root     rootAccess
 	params   Params
 	siblings chan struct{}
 	sessions sessions

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/hostshell"
 )
@@ -16,8 +17,12 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	if a.conn.IsMeeting() {
 		return secret.Text{}, nil
 	}
-	r, err := a.conn.runAtOnce(ctx, hostshell.Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
-		Body: `[ -x "$1/current/agentd" ] || exit 2; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
+	args := []string{a.dirs.Data, a.dirs.Runtime}
+	if a.Person != "" {
+		args = append(args, a.Person)
+	}
+	r, err := a.conn.runAtOnce(ctx, hostshell.Script{Args: args, Timeout: agentDialTimeout, MaxStdout: 256,
+		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonVariable + `="$3"; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	if err != nil {
 		return secret.Text{}, err
 	}

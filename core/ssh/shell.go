@@ -111,28 +111,11 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 	if err != nil {
 		return nil, err
 	}
-	sh := &shell{session: session, gone: gone}
-	sh.stderr.cond = sync.NewCond(&sh.stderr.mu)
-	sh.heard.cond = sync.NewCond(&sh.heard.mu)
+	sh := newShell(session, gone)
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 	ready := mark()
-	session.Stderr = &sh.stderr
-	sh.in, err = session.StdinPipe()
-	if err == nil {
-		var out io.Reader
-		if out, err = session.StdoutPipe(); err == nil {
-			r, w := io.Pipe()
-			go func() { // this goroutine ends with the channel, or with the connection
-				_, err := io.Copy(w, sh.hearing(out))
-				w.CloseWithError(err)
-			}()
-			sh.cut, sh.out = r, bufio.NewReaderSize(r, 64<<10)
-			if err = session.Start(fmt.Sprintf(command, ready, first)); errors.Is(err, io.EOF) {
-				err = errUnanswered
-			}
-		}
-	}
+	err = sh.start(fmt.Sprintf(command, ready, first))
 	if err == nil {
 		defer sh.expect(patience(ctx))()
 		err = sh.until(ready)
@@ -146,6 +129,35 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 	}
 	sh.ready.Store(true)
 	return sh, nil
+}
+
+func newShell(session *ssh.Session, gone func()) *shell {
+	sh := &shell{session: session, gone: gone}
+	sh.stderr.cond = sync.NewCond(&sh.stderr.mu)
+	sh.heard.cond = sync.NewCond(&sh.heard.mu)
+	session.Stderr = &sh.stderr
+	return sh
+}
+
+// start connects the shell's input and output, and runs its command line.
+func (sh *shell) start(line string) (err error) {
+	if sh.in, err = sh.session.StdinPipe(); err != nil {
+		return err
+	}
+	out, err := sh.session.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	r, w := io.Pipe()
+	go func() { // this goroutine ends with the channel, or with the connection
+		_, err := io.Copy(w, sh.hearing(out))
+		w.CloseWithError(err)
+	}()
+	sh.cut, sh.out = r, bufio.NewReaderSize(r, 64<<10)
+	if err = sh.session.Start(line); errors.Is(err, io.EOF) {
+		return errUnanswered
+	}
+	return err
 }
 
 // lastWords waits for the rest of a program's standard error after the program has exited. The server sends

@@ -21,7 +21,7 @@ func (c *Conn) Stream(ctx context.Context, s hostshell.Script) (net.Conn, error)
 	}
 	defer c.endWith(ctx)()
 	sh, err := c.openShell(ctx)
-	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) {
+	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) && !c.ThroughSudo() {
 		return c.siblingStream(ctx, s, err)
 	}
 	if err != nil {

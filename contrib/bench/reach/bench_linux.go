@@ -7,6 +7,7 @@
 //   - trips: the same with a round trip of one second, to count the round trips
 //   - jumps: new connections through two jump hosts
 //   - many: installs and commands on many machines, compared with pdsh, clush and pssh, and behind a jump host
+//   - sudo: commands as root on one and on many hosts, compared with the same tools and sudo
 //   - links: commands among few and many links
 //   - copies: copies of large and small files
 //   - watches: reports of changed files
@@ -14,7 +15,7 @@
 //   - orders: fleet run on one machine
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
-// optional second argument selects one part. Flags before the arguments set the sizes of the part "many".
+// optional second argument selects one part. Flags before the arguments set the sizes of the parts "many" and "sudo".
 package main
 
 import (
@@ -36,7 +37,7 @@ import (
 
 func main() {
 	var size manySize
-	flag.IntVar(&size.machines, "machines", 100, "the number of machines, which are accounts on one host")
+	flag.IntVar(&size.machines, "machines", 100, "the number of machines")
 	flag.IntVar(&size.parallel, "parallel", 32, "how many machines are served at once")
 	flag.IntVar(&size.rounds, "rounds", 5, "how often each tool runs")
 	flag.IntVar(&size.behind, "behind", 1000, "the number of connections through the jump host")
@@ -66,7 +67,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 	for _, p := range []struct {
 		name string
 		do   func(context.Context, *bench) error
-	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure},
+	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
 		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}, {"meetings", meetings}} {
 		if part != "" && part != p.name {
 			continue

@@ -17,7 +17,7 @@ import (
 // manySize holds the sizes of the part "many".
 type manySize struct{ machines, parallel, rounds, behind int }
 
-// crowd is a lab host with many accounts, each of which is a machine.
+// crowd is many machines: the accounts of one lab host, or a host each in the part "sudo".
 type crowd struct {
 	*bench
 	manySize
@@ -37,7 +37,7 @@ func (size manySize) measure(ctx context.Context, b *bench) error {
 	if err := c.install(); err != nil {
 		return err
 	}
-	peers := c.peers()
+	peers := c.peers("true")
 	if err := c.compare("new connections", peers, c.exec("--no-mux")); err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (c *crowd) configure(options string) (err error) {
 	return err
 }
 
-func (c *crowd) install() error {
+func (c *crowd) install(flags ...string) error {
 	var hosts strings.Builder
 	for _, name := range c.names {
 		fmt.Fprintf(&hosts, "%s name=%[1]s label.env=lab\n", name)
@@ -91,7 +91,8 @@ func (c *crowd) install() error {
 		return err
 	}
 	// The machines share this computer's processors, so more installs at once would only run into time limits.
-	took, err := measured(c.cmd("fleet", "install", "--hosts", list, "-F", c.file, "--trust", "known_hosts", "--parallel", "4"))
+	args := []string{"install", "--hosts", list, "-F", c.file, "--trust", "known_hosts", "--parallel", "4"}
+	took, err := measured(c.cmd("fleet", append(args, flags...)...))
 	if err != nil {
 		return err
 	}
@@ -111,16 +112,16 @@ func (c *crowd) exec(flags ...string) tool {
 }
 
 // peers returns the other tools that are installed, and prints the names of the missing ones.
-func (c *crowd) peers() (found []tool) {
+func (c *crowd) peers(command string) (found []tool) {
 	parallel, hosts := strconv.Itoa(c.parallel), strings.Join(c.names, ",")
 	for _, peer := range []struct {
 		name     string
 		programs []string
 		args     []string
 	}{
-		{"pdsh", []string{"pdsh"}, []string{"-S", "-R", "ssh", "-f", parallel, "-w", hosts, "true"}},
-		{"clush", []string{"clush"}, []string{"-S", "-n", "-f", parallel, "-o", "-F " + c.file, "-w", hosts, "true"}},
-		{"pssh", []string{"parallel-ssh", "pssh"}, []string{"-t", "0", "-p", parallel, "-x", "-F " + c.file, "-H", strings.Join(c.names, " "), "true"}},
+		{"pdsh", []string{"pdsh"}, []string{"-S", "-R", "ssh", "-f", parallel, "-w", hosts, command}},
+		{"clush", []string{"clush"}, []string{"-S", "-n", "-f", parallel, "-o", "-F " + c.file, "-w", hosts, command}},
+		{"pssh", []string{"parallel-ssh", "pssh"}, []string{"-t", "0", "-p", parallel, "-x", "-F " + c.file, "-H", strings.Join(c.names, " "), command}},
 	} {
 		path := firstInstalled(peer.programs)
 		if path == "" {
@@ -145,8 +146,9 @@ func firstInstalled(programs []string) string {
 	return ""
 }
 
-// compareKept compares the tools over ssh's master connections and fleet's shared connections.
-func (c *crowd) compareKept(peers []tool) error {
+// compareKept compares the tools over ssh's master connections and fleet's shared connections. "single" has
+// commands for one machine.
+func (c *crowd) compareKept(peers []tool, single ...line) error {
 	if err := os.Mkdir(c.controls, 0o700); err != nil {
 		return err
 	}
@@ -162,6 +164,9 @@ func (c *crowd) compareKept(peers []tool) error {
 	}
 	defer c.do("fleet", "mux", "stop")
 	if err := failed(c.exec().cmd()); err != nil {
+		return err
+	}
+	if err := turns(101, single...); err != nil {
 		return err
 	}
 	return c.compare("kept connections", peers, c.exec())

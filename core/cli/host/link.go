@@ -19,7 +19,7 @@ import (
 type linkOptions struct {
 	machine, host string
 	destination   env.Destination
-	local         bool
+	local, sudo   bool
 }
 
 func linkCommand(b env.Build) *command.Command {
@@ -31,12 +31,15 @@ func linkCommand(b env.Build) *command.Command {
 		Help: `fleet connects to HOST and writes the link only if three facts agree: the account that
 SSH authenticated, the pinned host key, and the plane's record for the agent there.
 
+With --sudo, the account is root, which sudo must grant. A machine that is linked through sudo
+stays so, unless HOST logs in as root.
+
 In a team, the link replaces the team's, unless --local is given.`,
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
-			With(command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
+			With(env.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
 		Run: env.With(b, opts.run),
 	}
 }
@@ -61,7 +64,11 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 		return err
 	}
 	fanout.NoteFullName(c, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
-	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute())
+	former, _, err := p.Links().Get(m.ID)
+	if err != nil {
+		return err
+	}
+	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute(), opts.sudo || former.Sudo())
 	if err == nil && opts.local {
 		err = p.Changes().Drop(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
 	}

@@ -64,6 +64,9 @@ func linkGrid(links []operator.Link, now time.Time) *screen.Grid {
 		if l.Last == "ok" || l.Last == "" {
 			shade = screen.Good
 		}
+		if l.Sudo() {
+			l.Host += " (sudo)"
+		}
 		g.Add(screen.Cell{Text: l.Name}, screen.Cell{Text: l.Host}, screen.Cell{Text: l.Last, Shade: shade}, screen.Cell{Text: when}, screen.Cell{Text: l.Machine})
 	}
 	return g

@@ -250,15 +250,30 @@ func setHostOption(o *install.Options, word string) error {
 			return fmt.Errorf("invalid name %q: %w", v, err)
 		}
 		o.Name = v
+	case ok && (strings.EqualFold(k, "sudo") || strings.EqualFold(k, "become")):
+		var err error
+		o.Sudo, err = parseYesNo(k, v)
+		return err
 	case ok && strings.EqualFold(kind, "label") && label != "":
 		if err := cmp.Or(wire.CheckName(label), wire.CheckLabelValue(v)); err != nil {
 			return fmt.Errorf("invalid label %q: %w", label+"="+v, err)
 		}
 		o.Labels[label] = v
 	default:
-		return fmt.Errorf("invalid option %q: use fingerprint=SHA256:…, name=NAME or label.KEY=VALUE", word)
+		return fmt.Errorf("invalid option %q: use fingerprint=SHA256:…, name=NAME, sudo=yes or label.KEY=VALUE", word)
 	}
 	return nil
+}
+
+// parseYesNo reads a truth value as Ansible and spreadsheets write it.
+func parseYesNo(name, value string) (bool, error) {
+	switch strings.ToLower(value) {
+	case "yes", "y", "true", "on", "1":
+		return true, nil
+	case "no", "n", "false", "off", "0":
+		return false, nil
+	}
+	return false, fmt.Errorf("%s must be yes or no", name) // the value may be a password
 }
 
 // maxHostsFile limits a hosts file, and the output of ansible-inventory, in bytes.

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -116,6 +117,9 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 		if json.Unmarshal(raw, &wrapped) == nil && wrapped.Value != nil { // since Ansible 2.20, for the values of a plugin
 			raw = wrapped.Value
 		}
+		if word := string(raw); word == "true" || word == "false" {
+			return word, nil
+		}
 		var text string
 		var number json.Number
 		if json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil || strings.Contains(text, "{{") {
@@ -129,6 +133,25 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 // usedVariables are the variables that fleet reads. It names the others, without their values.
 var usedVariables = []string{"ansible_connection", "ansible_host", "ansible_ssh_host", "ansible_user", "ansible_ssh_user", "ansible_port", "ansible_ssh_port",
 	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_common_args", "ansible_ssh_extra_args"}
+
+// becomeVariables count only with --sudo. An inventory alone gives nobody root.
+var becomeVariables = []string{"ansible_become", "ansible_become_user", "ansible_become_method"}
+
+// becomesRoot reports whether --sudo applies to the host.
+func (v inventoryVariables) becomesRoot() (bool, error) {
+	become, becomeErr := v.text("ansible_become")
+	user, userErr := v.text("ansible_become_user")
+	method, methodErr := v.text("ansible_become_method")
+	if err := errors.Join(becomeErr, userErr, methodErr); err != nil {
+		return false, err
+	}
+	becomes, err := parseYesNo("ansible_become", cmp.Or(become, "yes"))
+	isUsual := cmp.Or(user, "root") == "root" && strings.TrimPrefix(cmp.Or(method, "sudo"), "ansible.builtin.") == "sudo"
+	if becomes && !isUsual {
+		return false, errors.New("fleet becomes only root, and only through sudo; see ansible_become_user and ansible_become_method")
+	}
+	return becomes, err
+}
 
 // jumpArgument matches the ways to name a jump host in ssh's arguments. The ProxyCommand is the one in Ansible's manual.
 var jumpArgument = sync.OnceValue(func() *regexp.Regexp {
@@ -169,7 +192,8 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			continue
 		}
 		for name := range variables {
-			if !slices.Contains(usedVariables, name) {
+			isForSudo := base.Sudo && slices.Contains(becomeVariables, name)
+			if !isForSudo && !slices.Contains(usedVariables, name) {
 				dropped[name] = true
 			}
 		}
@@ -192,6 +216,9 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	if len(dropped) > 0 {
 		c.Notef("fleet does not use these variables of the inventory: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
 	}
+	if dropped["ansible_become"] {
+		c.Notef("the agents will run in the accounts that log in; for root's agents, add --sudo")
+	}
 	return list.result()
 }
 
@@ -212,6 +239,13 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		if wire.CheckName("group."+group) == nil {
 			words = append(words, "label.group."+group+"=yes")
 		}
+	}
+	if list.base.Sudo {
+		becomes, err := variables.becomesRoot()
+		if err != nil {
+			return err
+		}
+		words = append(words, "sudo="+strconv.FormatBool(becomes))
 	}
 	var own sshconfig.Flags
 	own.Jump, _ = variables.jumpHost()

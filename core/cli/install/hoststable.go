@@ -18,7 +18,7 @@ import (
 
 // This file reads hosts from a CSV file with a header, as spreadsheets save it.
 
-// tableColumn returns what a heading means: host, user, port, name, fingerprint, label.KEY, or "" for another column.
+// tableColumn returns what a heading means: host, user, port, name, fingerprint, sudo, label.KEY, or "" for another column.
 func tableColumn(heading string) string {
 	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
 	switch lower := strings.ToLower(heading); {
@@ -28,6 +28,8 @@ func tableColumn(heading string) string {
 		return "user"
 	case slices.Contains([]string{"port", "name", "fingerprint"}, lower):
 		return lower
+	case lower == "sudo" || lower == "become":
+		return "sudo"
 	case strings.HasPrefix(lower, "label."):
 		return "label." + heading[len("label."):]
 	}

@@ -33,6 +33,7 @@ type installOptions struct {
 	listen         string
 	meetings       string
 	replace        bool
+	sudo           bool
 	yes            bool
 	catchUp        releasing.CatchUp
 
@@ -68,18 +69,19 @@ The script then begins with fleet login URL --key FILE, which asks nothing.
 of the same name, such as that of a reinstalled server, and gives its labels to the new one.
 On a terminal, fleet asks first, except with --yes, --json or --hosts.
 
-fleet help hosts explains --hosts, --signers, --proxy and --listen.`,
+fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
 			command.Flags{
 				env.ScopeFlag(&opts.scope),
+				env.SudoFlag(&opts.sudo),
 				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
 				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
 				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
 				command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
 				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
-				command.Bool(&opts.yes, "yes", "do not ask whether to replace a machine; replace it only if --replace is given"),
+				command.Bool(&opts.yes, "yes", "do not ask; replace a machine only if --replace is given; let the hosts learn your sudo password"),
 			},
 			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
 		Run: env.With(b, opts.run),
@@ -112,7 +114,7 @@ func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call
 	}
 	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
 	if opts.hostsFile != "" || len(c.Args) > 1 {
-		return installMany(ctx, e, request, opts.hostsFile, opts.pace, &opts.catchUp)
+		return opts.installMany(ctx, e, request)
 	}
 	return opts.installOne(ctx, e, c, request)
 }
@@ -127,6 +129,7 @@ func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 		Manager:  opts.serviceManager,
 		Listen:   opts.listen,
 		Replace:  opts.replace,
+		Sudo:     opts.sudo,
 		Meetings: opts.meetings,
 	}
 	var err error
@@ -214,7 +217,13 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 		o.Host = h.Destination
 		o.SSH = h.Flags
 		o.Scope = cmp.Or(o.Scope, h.Scope)
+		o.Sudo = o.Sudo || h.Sudo
 	}
+	moves, err := opts.planSudo(ctx, e, plane, []install.Options{o})
+	if err != nil {
+		return err
+	}
+	o.Name = cmp.Or(o.Name, moves[o.Host].Name)
 
 	installer, err := e.Installer(plane, client)
 	if err != nil {
@@ -229,6 +238,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	}
 	installer.Agree = asker(c, opts.yes, progress.Done)
 	namesakes := newReplacer(c, plane, client, installer.Agree)
+	namesakes.moves = moves
 
 	doc, err := installer.Install(ctx, o)
 	progress.Done()
@@ -249,6 +259,8 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	if !loggedIn {
 		return nil // fleet approve reports duplicate names
 	}
-	opts.catchUp.Add(doc.Machine.ID)
+	if getsReleases(o) {
+		opts.catchUp.Add(doc.Machine.ID)
+	}
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
 }

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -38,9 +39,10 @@ type hostsRun struct {
 }
 
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
-func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace, catchUp *releasing.CatchUp) error {
+func (opts *installOptions) installMany(ctx context.Context, e *env.Env, base install.Options) error {
+	pace := opts.pace
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
-	hosts, err := readHosts(ctx, e.Call, base, file)
+	hosts, err := readHosts(ctx, e.Call, base, opts.hostsFile)
 	if err != nil {
 		return err
 	}
@@ -48,14 +50,20 @@ func installMany(ctx context.Context, e *env.Env, base install.Options, file str
 	if err != nil {
 		return err
 	}
+	moves, err := opts.planSudo(ctx, e, p, hosts)
+	if err != nil {
+		return err
+	}
 	todo := map[string]install.Options{}
 	var list []lookup.Machine
 	for _, one := range hosts {
 		one.CallerRenames = true
+		one.Name = cmp.Or(one.Name, moves[one.Host].Name)
 		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, lookup.Machine{Name: one.Host})
 	}
-	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]operator.Link{}, catchUp}
+	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]operator.Link{}, &opts.catchUp}
+	r.moves = moves
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
@@ -95,7 +103,9 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if err := noteGivenName(r.plane, m, o, r.catchUp.WithEach); err != nil {
 		return what, err
 	}
-	r.catchUp.Add(m.ID)
+	if getsReleases(o) {
+		r.catchUp.Add(m.ID)
+	}
 	return what, r.settle(ctx, *m, o, at.Notef)
 }
 
@@ -121,10 +131,16 @@ func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options)
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
 func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
+	if old, moves := r.moves[o.Host]; moves {
+		return fanout.Outcome{Words: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
+	}
 	for _, l := range r.byHost[o.Host] {
 		flags, err := sshconfig.FlagsOf(l.SSHArgs)
 		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
 		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || o.Scope != "" && o.Scope != l.Scope {
+			continue
+		}
+		if o.Sudo && l.Account != "root" {
 			continue
 		}
 		m, err := r.client.Machine(ctx, l.Machine)

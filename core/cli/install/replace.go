@@ -44,6 +44,8 @@ type replacer struct {
 	client *planeclient.Client
 	links  []operator.Link // read before the install, because the install overwrites the old link
 	ask    question        // nil if fleet must not prompt
+	// moves has the machines that root's agent replaces, by the destination of the install.
+	moves map[string]operator.Link
 	// beforeDelete records the versions that the old machine has proved.
 	beforeDelete func(context.Context)
 }
@@ -94,6 +96,9 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 			}
 		}
 		notef("deleted the old machine %s", old.ID)
+		if l := r.moves[o.Host]; l.Machine == old.ID {
+			notef("its files stay in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
+		}
 	}
 	return nil
 }
@@ -106,6 +111,8 @@ func (r replacer) precedes(old ask.Namesake, m wire.Machine, o install.Options) 
 	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)
 	l := old.Link
 	switch {
+	case r.moves[o.Host].Machine == old.ID:
+		return isOwn || inTeam
 	case l == nil || o.Host == "":
 		return isOwn && takesIdleName
 	case l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope:

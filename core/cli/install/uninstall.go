@@ -25,6 +25,7 @@ type uninstallOptions struct {
 	onlyID         string
 	acceptLostWork bool
 	removeKeys     bool
+	sudo           bool
 	orOrder        upkeep.Options
 }
 
@@ -40,7 +41,7 @@ func uninstallCommand(b env.Build) *command.Command {
 
 With HOST, fleet needs neither a link nor the plane, for example after fleet delete. The
 argument is a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you give an ssh flag,
---fingerprint, --trust, --scope or --only-id.
+--fingerprint, --trust, --scope, --sudo or --only-id.
 
 fleet refuses to uninstall a machine with workspaces or running sessions. Remove them
 with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
@@ -60,7 +61,7 @@ commands of running sessions continue, but nobody can reach them.
 
 // hostFlags returns the flags that apply only to a HOST.
 func (opts *uninstallOptions) hostFlags() command.Flags {
-	return opts.destination.Flags().With(env.ScopeFlag(&opts.scope),
+	return opts.destination.Flags().With(env.ScopeFlag(&opts.scope), env.SudoFlag(&opts.sudo),
 		command.String(&opts.onlyID, "only-id", "", "with HOST, refuse unless the agent is that of the machine with this `ID`"))
 }
 
@@ -131,7 +132,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
 		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 func showCommand(via reach.Reach) *command.Command {
@@ -86,7 +87,7 @@ func readCommandOverSSH(ctx context.Context, c *command.Call, via reach.Reach, o
 	if err != nil || m.Link == nil {
 		return nil // the machine was deleted, or has no SSH link
 	}
-	agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
+	agent, err := via.AgentOf(sudo.Quietly(ctx), fanout.Alone(c, m))
 	if err != nil {
 		return err
 	}

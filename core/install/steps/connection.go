@@ -28,9 +28,13 @@ type Connection interface {
 type Destination struct {
 	Host string
 	Args []string
+	Sudo bool
 }
 
 // Command returns a fleet command line that ends with the destination.
 func (d Destination) Command(words ...string) string {
+	if d.Sudo {
+		words = append(slices.Clip(words), "--sudo")
+	}
 	return hostshell.CommandLine(slices.Concat([]string{"fleet"}, words, []string{d.Host}, d.Args))
 }

@@ -66,6 +66,11 @@ func ScopeFlag(into *string) command.Flag {
 	return command.String(into, "scope", "", "`SCOPE` of the service: user or system")
 }
 
+// SudoFlag returns --sudo, which Ansible calls --become.
+func SudoFlag(into *bool) command.Flag {
+	return command.Bool(into, "sudo", "log in as yourself, and use root's agent through sudo").Alias("become")
+}
+
 // CheckScope rejects an invalid value of --scope.
 func CheckScope(scope string) error {
 	if scope != "" && scope != place.User && scope != place.System {

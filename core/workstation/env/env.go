@@ -30,6 +30,8 @@ import (
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // Env holds the dependencies that fleet-host's commands share.
@@ -46,6 +48,8 @@ type Env struct {
 	Pins      *hostkey.Store
 	// SignKey is the file of the key that signs an artifact with plugins, or "" for the login key.
 	SignKey string
+	// SudoHosts has the hosts without links that the command reaches through sudo.
+	SudoHosts []sudo.Host
 }
 
 // With returns the Run function for a command that needs the person's directories. If the first argument turns out
@@ -180,10 +184,11 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 			Notice:   func(string, ...any) {},
 			Verbosef: e.Notef,
 		},
-		Connector: e.Connector(),
-		Artifacts: artifacts,
-		Open:      e.openAgent,
-		Sent:      func(int64, int64) {},
+		Connector:        e.Connector(),
+		Artifacts:        artifacts,
+		SudoWithPassword: e.sudoWithPassword,
+		Open:             e.openAgent,
+		Sent:             func(int64, int64) {},
 	}
 	if p != nil {
 		in.Links = p
@@ -198,6 +203,14 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 		}
 	}
 	return in, nil
+}
+
+func (e *Env) sudoWithPassword(ctx context.Context, c *ssh.Conn) error {
+	return factory.Of(e.Call).Sudo.Answer(ctx, sudo.Request{
+		Host: sudo.Host{Login: c.Config.String(), Key: c.Fingerprint()},
+		All:  func() []sudo.Host { return append(reach.SelectedSudoHosts(ctx, e.Call), e.SudoHosts...) },
+		Try:  func(password *wire.SudoPassword) error { return c.BecomeRoot(ctx, password) },
+	})
 }
 
 // openAgent connects to the agent on a machine.

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/cmdflags"
@@ -159,5 +160,10 @@ func ShowProgress(c *command.Call, installer *install.Env) *progress {
 	installer.Report = p.step
 	installer.Notice = p.notice
 	installer.Sent = p.sent
+	withPassword := installer.SudoWithPassword
+	installer.SudoWithPassword = func(ctx context.Context, conn *ssh.Conn) error {
+		p.Done()
+		return withPassword(ctx, conn)
+	}
 	return p
 }

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/sudo"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -27,6 +28,8 @@ type Factory struct {
 	// Identity says who is acting, and Dirs has that actor's state. Neither changes during the command.
 	Identity Identity
 	Dirs     operator.Dirs
+	// Sudo has the person's sudo password, once a host has asked for it.
+	Sudo *sudo.Keeper
 
 	call      *command.Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
 	globals   cmdflags.Globals
@@ -52,6 +55,7 @@ func New(c *command.Call) *Factory {
 	if job := f.Identity.Job; job != nil {
 		f.globals.TeamPin = cmp.Or(f.globals.TeamPin, string(job.TeamPin))
 	}
+	f.Sudo = &sudo.Keeper{Person: sudo.Prompter{Call: c}, Dirs: f.Dirs}
 	return f
 }
 

@@ -19,6 +19,7 @@ type HostArgument struct {
 	Destination string
 	Flags       sshconfig.Flags
 	Scope       string // the scope of the machine's service, if the argument names a machine
+	Sudo        bool   // that machine's link leads through sudo
 }
 
 // FindHost resolves a HOST argument and its ssh flags without asking the plane. If the argument is the exact
@@ -48,7 +49,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if ambiguous != nil {
 		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host with this name", word)
 	}
-	h := HostArgument{Destination: l.Host, Scope: l.Scope}
+	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.Sudo()}
 	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
 		return typed, err
 	}

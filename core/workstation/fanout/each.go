@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // Done is a machine's successful result.
@@ -203,6 +204,6 @@ func (s *Selection) WhereReached(ctx context.Context, report *Report, order []in
 	r := s.newRun(report, do)
 	r.pacer.gradual = !s.ParallelGiven
 	r.returnsUnreached = true
-	r.run(ctx, order)
+	r.run(sudo.Quietly(ctx), order) // an order needs no password
 	return r.unreached
 }

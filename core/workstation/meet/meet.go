@@ -3,7 +3,7 @@
 // # Invariants
 //
 //   - Without --via-depot, only a command at a terminal for one machine asks for a meeting. The machine has no link, or
-//     SSH refuses a team member's login. A wrong host key never leads to a meeting.
+//     SSH refuses a team member's login. A wrong host key never leads to a meeting, and neither does a link through sudo.
 //   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
 //   - A command that has begun its work never asks for another meeting. If its meeting ends, it fails.
@@ -164,7 +164,7 @@ const retryLoginAfter = 5 * time.Minute
 // isLockedOut reports whether a member at a terminal needs a meeting, because the link leads to a colleague's account.
 func (m *meeter) isLockedOut(ctx context.Context, c *command.Call, machine lookup.Machine, t reach.Target) bool {
 	// The mux runs a command only over a connection that is open.
-	if machine.Link == nil || m.links.Behalf != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
+	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return false
 	}
 	p, err := factory.Of(c).Plane()

@@ -65,6 +65,12 @@ type Hello struct {
 	Fresh   bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
 	Verb    string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
 
+	// Person is the name that the command claims for the agent's activity record.
+	Person string `json:"person,omitempty"`
+	// Sudo asks for root's agent. Password follows in a second request if sudo needs it, and fleet-host does not keep it.
+	Sudo     bool               `json:"sudo,omitempty"`
+	Password *wire.SudoPassword `json:"password,omitempty"`
+
 	// Meeting replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
 	Meeting *wire.MeetingPass `json:"meeting,omitempty"`
 

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Links has the SSH destinations of machines.
@@ -37,6 +38,24 @@ type Link struct {
 	Audience string        `json:"audience,omitempty"`
 }
 
+// Sudo reports whether the link leads from the person's own account through sudo to root's agent.
+func (l Link) Sudo() bool { return strings.HasPrefix(l.Manager, teamdir.SudoMark) }
+
+// ThroughSudo returns the link with the mark that Sudo reads.
+func (l Link) ThroughSudo() Link {
+	l.Manager = teamdir.SudoMark + l.Manager
+	return l
+}
+
+// Route resolves the link's destination.
+func (l Link) Route(ctx context.Context, resolver sshconfig.Resolver) (*sshconfig.Chain, error) {
+	flags, err := sshconfig.FlagsOf(l.SSHArgs)
+	if err != nil {
+		return nil, err
+	}
+	return resolver.Chain(ctx, l.Host, flags)
+}
+
 // Installation identifies the host and the data directory that a link points to.
 func (l Link) Installation() [3]string {
 	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
@@ -59,7 +78,13 @@ type linkIndex struct {
 	sorted []Link // by name and ID
 }
 
-func (x *linkIndex) sort() {
+func (x *linkIndex) prepare() {
+	for id, l := range x.Links {
+		if l.Sudo() { // a released program has put the team's account into the destination
+			l.Host = strings.TrimPrefix(l.Host, "root@")
+			x.Links[id] = l
+		}
+	}
 	x.sorted = slices.SortedFunc(maps.Values(x.Links), func(a, b Link) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Machine, b.Machine))
 	})
@@ -73,7 +98,7 @@ func (s Links) linkStore() *linkStore {
 }
 
 func (s Links) linkIndex() (linkIndex, error) {
-	return s.linkStore().file.ReadAndPrepare(s.plane.file("links.json"), (*linkIndex).sort)
+	return s.linkStore().file.ReadAndPrepare(s.plane.file("links.json"), (*linkIndex).prepare)
 }
 
 // All returns all links, sorted by name and ID.
@@ -231,7 +256,9 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 // The command refuses a later agent on the same host.
 func (l Link) UninstallAtHost() []string {
 	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
-	if l.Scope != "" {
+	if l.Sudo() {
+		args = append(args, "--sudo")
+	} else if l.Scope != "" {
 		args = append(args, "--scope", l.Scope)
 	} else if !strings.ContainsAny(l.Host, "@:") {
 		args[2] = "ssh://" + l.Host

@@ -11,7 +11,7 @@ import (
 
 const refusalsDir = "refused-logins"
 
-// refusal records that SSH has refused this computer's login. OpenSSH blocks an address after a few refusals, so fleet does
+// refusal records that sshd or sudo has refused this computer's login. OpenSSH blocks an address after a few refusals, so fleet does
 // not repeat a login that nobody has asked for. Losing the record costs one more attempt, so errors are ignored.
 type refusal struct {
 	Destination []string  `json:"destination"`

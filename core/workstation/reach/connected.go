@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // IfConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already
@@ -34,7 +35,7 @@ func IfConnected(ctx context.Context, c *command.Call, machine string, ask func(
 		return
 	}
 	s := &server{resolver: operator.SSHResolver, host: host}
-	t, err := s.link(ctx, c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
+	t, err := s.link(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return
 	}

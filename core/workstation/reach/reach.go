@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
@@ -101,16 +102,12 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 		return nil, err
 	}
 	l := m.Link
-	flags, err := sshconfig.FlagsOf(l.SSHArgs)
-	if err != nil {
-		return nil, err
-	}
 	if s.behalf != nil {
 		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.behalf.Connected(d.Host) {
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
-	route, err := s.resolverFor(c).Chain(ctx, l.Host, flags)
+	route, err := l.Route(ctx, s.resolverFor(c))
 	if err != nil {
 		return nil, err
 	}
@@ -130,11 +127,17 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 		Machine:   l.Machine,
 		DataDir:   l.DataDir,
 		Runtime:   l.Runtime,
+		Person:    p.Login().Person(),
+		Sudo:      l.Sudo(),
 		Updates:   cmdflags.GlobalsOf(c).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
 	note := func(err error) { noteOutcome(c, p, *l, err) }
-	return &linked{note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}, nil
+	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
+	if l.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
+		t.passSudo(ctx)
+	}
+	return t, nil
 }
 
 // meet returns a Target that reaches m at a depot.
@@ -175,14 +178,17 @@ type linked struct {
 	stderr   *command.Text
 	explain  func(error) error // see Explain
 	note     func(error)       // records the outcome of a request over a link; nil at a meeting
+	call     *command.Call     // nil at a meeting
+	mayAsk   bool              // see passSudo
 
 	mu    sync.Mutex
-	ahead net.Conn // an unused stream that Token opened, kept for the next Dial
+	ahead net.Conn    // an unused stream that Token opened, kept for the next Dial
+	token secret.Text // the token that came with that stream
 	// dialed is true after the first Dial. Later calls ask the mux for a new stream, because a stream that it
 	// opened in advance may be dead.
 	dialed bool
 	warned bool
-	// failure is the error of TryLogin. The next request returns it, instead of waiting for the host again.
+	// failure is the error of TryLogin or passSudo. The next request returns it, instead of waiting for the host again.
 	failure error
 }
 
@@ -197,7 +203,7 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 	if failure != nil {
 		return nil, nil, failure
 	}
-	conn, a, err := t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+	conn, a, err := t.request(ctx, h)
 	if t.note != nil && ctx.Err() == nil {
 		t.note(err)
 	}
@@ -211,6 +217,9 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 func Explain(t Target, explain func(error) error) {
 	if l, isLink := t.(*linked); isLink {
 		l.explain = explain
+		if l.failure != nil {
+			l.failure = explain(l.failure)
+		}
 	}
 }
 
@@ -242,6 +251,9 @@ func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text,
 
 // Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
 func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	if tok := t.tokenAhead(); !renew && !tok.Empty() {
+		return tok, nil
+	}
 	if !renew {
 		conn, tok, err := t.stream(ctx, false)
 		if err != nil {
@@ -253,6 +265,7 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 			t.ahead.Close()
 		}
 		t.ahead = conn
+		t.token = tok
 		return tok, nil
 	}
 	h := t.hello
@@ -267,6 +280,16 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 		conn.Close() // the caller needs only the token
 	}
 	return secret.Of(a.Token), nil
+}
+
+// tokenAhead returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
+func (t *linked) tokenAhead() secret.Text {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ahead == nil || !t.hello.Sudo {
+		return secret.Text{}
+	}
+	return t.token
 }
 
 func (t *linked) warn(text string) {

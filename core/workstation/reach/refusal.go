@@ -17,7 +17,7 @@ func noteOutcome(c *command.Call, p *operator.Plane, l operator.Link, err error)
 		return
 	}
 	factory.Of(c).NoteFailedLink()
-	if fault.CodeOf(err) == wire.CodeAuthFailed {
+	if wire.RefusesLogin(fault.CodeOf(err)) {
 		p.Links().NoteRefusal(l)
 	}
 }

@@ -40,5 +40,5 @@ type Reach struct {
 // a person has stopped it. A refused login does not count, because another attempt could earn a ban.
 func Unreachable(err error) bool {
 	f := fault.Of(err)
-	return f != nil && f.Code != wire.CodeAuthFailed && (f.Exit == fault.Unreachable || f.Code == "stopped")
+	return f != nil && !wire.RefusesLogin(f.Code) && (f.Exit == fault.Unreachable || f.Code == "stopped")
 }

@@ -197,12 +197,17 @@ func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*teamdir.
 	target := route.Target
 	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
 		DataDir: l.DataDir, RuntimeDir: l.Runtime, Scope: l.Scope, Manager: l.Manager}
+	personal := ""
+	if l.Sudo() {
+		link.Account = l.Account
+		personal = target.User
+	}
 	var jumps []string
 	for _, hop := range route.Jumps {
 		if hop.ProxyCommand != "" || hop.HostKeyAlias != "" {
 			return nil, fmt.Errorf("the jump host %s needs your SSH configuration", hop.Alias)
 		}
-		jumps = append(jumps, jumpOf(hop))
+		jumps = append(jumps, jumpOf(hop, personal))
 	}
 	link.Jump = strings.Join(jumps, ",")
 	if len(jumps) == 0 {
@@ -224,11 +229,11 @@ func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*teamdir.
 	return link, link.Check()
 }
 
-// jumpOf returns a jump host for ssh -J. It omits the account if that is the person's local user name, so that each
-// colleague uses their own account.
-func jumpOf(hop *sshconfig.Config) string {
+// jumpOf returns a jump host for ssh -J. It omits the account if that is the person's local user name or "personal",
+// so that each colleague uses their own account.
+func jumpOf(hop *sshconfig.Config, personal string) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
-	if me, err := user.Current(); err == nil && me.Username == hop.User {
+	if me, err := user.Current(); hop.User == personal || (err == nil && me.Username == hop.User) {
 		return address
 	}
 	return hop.User + "@" + address

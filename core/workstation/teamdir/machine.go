@@ -55,6 +55,13 @@ type Link struct {
 	Manager    string `toml:"service_manager" json:"service_manager"`
 }
 
+// SudoMark precedes the service manager in a link that leads through sudo. Released programs reject a link without an
+// account and a state file with a new field, but store this value without using it. The mark so survives on their computers.
+const SudoMark = "sudo:"
+
+// Sudo reports whether each person logs in to an account of their own, and reaches Account through sudo.
+func (l *Link) Sudo() bool { return strings.HasPrefix(l.Manager, SudoMark) }
+
 // Pin is the host key of an SSH server.
 type Pin struct {
 	Host string `toml:"host" json:"host"`
@@ -95,6 +102,9 @@ func (l *Link) Destination() (string, sshconfig.Flags) {
 	if l.Port != 0 && l.Port != 22 { // lists of links show only the destination
 		host += ":" + strconv.Itoa(l.Port)
 		flags.Port = 0
+	}
+	if l.Sudo() {
+		return host, flags
 	}
 	return l.Account + "@" + host, flags
 }

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // Source gets the output of orders. Its methods are safe for concurrent use.
@@ -89,7 +90,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		return nil, nil, ctx.Err()
 	}
 	if err = l.checkWorthTrying(one); err == nil {
-		agent, err = l.via.AgentOf(ctx, one)
+		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
 		err = l.awaitReady(ctx, agent)
@@ -113,7 +114,8 @@ const refusalCountsFor = 24 * time.Hour
 
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *Links) checkWorthTrying(one *fanout.One) error {
-	if l.OnlyWay || l.NoUpload[one.ID] || one.Link == nil {
+	needsSSH := l.OnlyWay || l.NoUpload[one.ID]
+	if one.Link == nil || (needsSSH && !one.Link.Sudo()) { // each failed sudo can send mail to root
 		return nil
 	}
 	p, err := factory.Of(one.Call).Plane()
@@ -121,6 +123,9 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 	case err != nil: // opening the link reports it
 	case p.Login().HasLimitedKey():
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key has no SSH login")
+	case one.Link.Sudo() && p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "your last login has not got through sudo").
+			WithSteps(remedy.Fix("to log in", "sessions", one.Label()))
 	case p.Links().RefusedWithin(*one.Link, refusalCountsFor):
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "SSH has refused your last login").
 			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))

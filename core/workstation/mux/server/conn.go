@@ -65,14 +65,18 @@ type attempt struct {
 func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := s.conns[h.Key]
+	key := h.Key
+	if h.Sudo { // the person's own agent on that host needs another connection
+		key += " sudo"
+	}
+	w := s.conns[key]
 	if w == nil {
 		if len(s.conns) >= s.maxConns && !s.evict() {
 			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", s.maxConns).WithHint("all of them are in use: lower --parallel, or use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
-		w = &sharedConn{server: s, key: h.Key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
-		s.conns[h.Key] = w
+		w = &sharedConn{server: s, key: key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
+		s.conns[key] = w
 	}
 	w.mu.Lock()
 	w.clients++
@@ -317,6 +321,7 @@ func (s *Server) agent(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(str
 	if g == nil || g.conn != conn {
 		g = &agent{server: s, conn: conn, machine: h.Machine, sharedConn: w, hello: h,
 			reach: ssh.NewAgentSocket(conn, place.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
+		g.reach.Person = h.Person
 		w.agents[k] = g
 	}
 	return g

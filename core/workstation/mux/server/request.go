@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/mux/quick"
@@ -151,7 +152,24 @@ func (a *requester) open(ctx context.Context, w *sharedConn) (*agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := a.passSudo(ctx, conn); err != nil {
+		return nil, err
+	}
 	return a.server.agent(w, conn, a.hello, a.note), nil
+}
+
+// passSudo takes the connection through sudo, if the client asks for root's agent.
+func (a *requester) passSudo(ctx context.Context, conn *ssh.Conn) error {
+	if !a.hello.Sudo {
+		return nil
+	}
+	if a.call != nil && !a.call.Begun() && !conn.ThroughSudo() { // only the client itself can ask for a password
+		return errDown
+	}
+	if err := conn.BecomeRoot(ctx, a.hello.Password); err != nil {
+		return err
+	}
+	return conn.StartGateway(ctx, place.Dirs{Data: a.hello.DataDir, Runtime: a.hello.Runtime})
 }
 
 // stream serves OpStream and OpToken.
@@ -200,6 +218,9 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 // onAgent calls do() with the agent. If the SSH connection ends meanwhile, onAgent reconnects and
 // calls do() once more. do() must therefore not send requests that cannot be repeated.
 func (a *requester) onAgent(ctx context.Context, w *sharedConn, do func(*agent) error) error {
+	if password := a.hello.Password; password != nil {
+		defer clear(password.Text)
+	}
 	for try := 0; ; try++ {
 		g, err := a.open(ctx, w)
 		if err != nil {

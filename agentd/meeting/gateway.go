@@ -1,0 +1,160 @@
+package meeting
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// The gateway lets one sudo carry all streams and scripts of an SSH connection. It has no privilege of its own and listens
+// nowhere: sshd and sudo have authenticated the only client. Its encryption keeps secrets out of sudo's I/O log.
+
+const (
+	// outputAfterExit is how long a script's background processes may keep its output open.
+	outputAfterExit = time.Second
+	// exitGatewayFailed differs from the exit code of a program that has no gateway, which is 1.
+	exitGatewayFailed = 3
+)
+
+// GatewayMain serves one connection, and returns the exit code. "sudoPath" is the PATH that sudo has set.
+func GatewayMain(in io.ReadCloser, out, stderr io.Writer, runtime, sudoPath string) int {
+	config, err := gatewayConfig()
+	if err == nil {
+		_, err = io.WriteString(out, wire.GatewayReady)
+	}
+	if err != nil {
+		fmt.Fprintf(stderr, "cannot start the gateway: %s\n", err)
+		return exitGatewayFailed
+	}
+	env := append(os.Environ(), "PATH="+safePath(sudoPath, os.Getenv("PATH")))
+	s := &server{
+		config: config,
+		origin: http.Header{wire.HeaderSudoUser: {os.Getenv("SUDO_USER")}},
+		use:    func() func() { return func() {} },
+		dial: func(ctx context.Context, name string) (net.Conn, error) {
+			return socket.DialPrivate(ctx, filepath.Join(runtime, name))
+		},
+		session: func(request ssh.NewChannel) { serveSession(request, env) },
+	}
+	s.serve(context.Background(), stdio{in, out})
+	return 0
+}
+
+func gatewayConfig() (*ssh.ServerConfig, error) {
+	_, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	key, err := ssh.NewSignerFromKey(private)
+	if err != nil {
+		return nil, err
+	}
+	config := &ssh.ServerConfig{ServerVersion: "SSH-2.0-fleet", NoClientAuth: true}
+	config.AddHostKey(key)
+	return config, nil
+}
+
+// safePath returns the directories of sudo's PATH that only root can change, and then those of the system. Without
+// secure_path, sudo passes on the person's PATH.
+func safePath(fromSudo, system string) string {
+	dirs := slices.DeleteFunc(filepath.SplitList(fromSudo), func(dir string) bool {
+		target, err := filepath.EvalSymlinks(dir)
+		return err != nil || !filepath.IsAbs(dir) || !onlyRootWrites(dir) || !onlyRootWrites(target)
+	})
+	for _, dir := range filepath.SplitList(system) {
+		if !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return strings.Join(dirs, ":")
+}
+
+// onlyRootWrites examines an absolute path and its parents.
+func onlyRootWrites(dir string) bool {
+	var st syscall.Stat_t
+	if syscall.Stat(dir, &st) != nil || st.Uid != 0 || st.Mode&0o022 != 0 {
+		return false
+	}
+	return dir == "/" || onlyRootWrites(filepath.Dir(dir))
+}
+
+// serveSession runs the command of an SSH session (RFC 4254, section 6.5). fleet's shells need no terminal and no exit
+// status, and send only the signal TERM.
+func serveSession(request ssh.NewChannel, env []string) {
+	channel, requests, err := request.Accept()
+	if err != nil {
+		return
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, terminate := context.WithCancel(context.Background())
+	defer terminate()
+	started := false
+	for r := range requests {
+		var payload struct{ Command string }
+		starts := r.Type == "exec" && !started && ssh.Unmarshal(r.Payload, &payload) == nil
+		r.Reply(starts, nil)
+		if starts {
+			started = true
+			running.Go(func() { runCommand(ctx, channel, payload.Command, env) })
+		}
+		if r.Type == "signal" {
+			terminate()
+		}
+	}
+	running.Wait() // as with sshd, a lost connection only closes the command's input and output
+}
+
+func runCommand(ctx context.Context, channel ssh.Channel, line string, env []string) {
+	var copying sync.WaitGroup
+	defer copying.Wait()
+	defer channel.Close()
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", "exec "+line)
+	cmd.Env = env
+	cmd.Stdout = channel
+	cmd.Stderr = channel.Stderr()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	cmd.WaitDelay = outputAfterExit
+	in, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		fmt.Fprintln(channel.Stderr(), err)
+		return
+	}
+	copying.Go(func() {
+		io.Copy(in, channel)
+		in.Close()
+	})
+	cmd.Wait()
+}
+
+// stdio is a net.Conn without deadlines. The keepalives make sshd notice a dead connection, and sshd then closes the input.
+type stdio struct {
+	io.ReadCloser
+	io.Writer
+}
+
+func (stdio) LocalAddr() net.Addr              { return &net.UnixAddr{} }
+func (stdio) RemoteAddr() net.Addr             { return &net.UnixAddr{} }
+func (stdio) SetDeadline(time.Time) error      { return os.ErrNoDeadline }
+func (stdio) SetReadDeadline(time.Time) error  { return os.ErrNoDeadline }
+func (stdio) SetWriteDeadline(time.Time) error { return os.ErrNoDeadline }

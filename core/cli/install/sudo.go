@@ -1,0 +1,130 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// planSudo does what --sudo needs before the first connection. It returns the machines that leave a personal account, by the
+// destination of the install. Links decide that, and not the host's files, which any account there could forge.
+func (opts *installOptions) planSudo(ctx context.Context, e *env.Env, p *operator.Plane, hosts []install.Options) (map[string]operator.Link, error) {
+	links := ask.KnownLinks(p)
+	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
+	if !usesSudo && !slices.ContainsFunc(links, operator.Link.Sudo) {
+		return nil, nil
+	}
+	if usesSudo && opts.scope == place.User {
+		return nil, fault.Usagef("--sudo installs a system service, so it cannot be used with --scope user")
+	}
+	byServer := map[hostkey.Server][]operator.Link{}
+	for _, l := range links {
+		if route, err := l.Route(ctx, e.Resolver); err == nil {
+			byServer[serverOf(route)] = append(byServer[serverOf(route)], l)
+		}
+	}
+	moves := map[string]operator.Link{}
+	for _, o := range hosts {
+		route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
+		if err != nil {
+			continue // the install reports it
+		}
+		old, err := predecessor(o, route.Target.User, byServer[serverOf(route)])
+		if err != nil {
+			return nil, err
+		}
+		if old != nil {
+			moves[o.Host] = *old
+		}
+		if host, err := reach.SudoHost(e.Call, route); err == nil && o.Sudo {
+			e.SudoHosts = append(e.SudoHosts, host)
+		}
+	}
+	if !usesSudo {
+		return nil, nil
+	}
+	factory.Of(e.Call).Sudo.ConfirmsAll = opts.yes
+	return moves, opts.announceRoot(ctx, e.Call, p, hosts[0].StatementSigners)
+}
+
+func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.PlacesOf(route)[len(route.Jumps)] }
+
+// predecessor returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
+// there. It returns an error if a forgotten flag would give the server a second machine.
+func predecessor(o install.Options, user string, links []operator.Link) (*operator.Link, error) {
+	root := slices.IndexFunc(links, operator.Link.Sudo)
+	personal := slices.DeleteFunc(slices.Clone(links), func(l operator.Link) bool { return l.Account == "root" })
+	own := slices.IndexFunc(personal, func(l operator.Link) bool { return l.Account == user })
+	if !o.Sudo {
+		if root < 0 || own >= 0 || user == "root" || o.Scope != "" {
+			return nil, nil
+		}
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s has root's agent, the machine %s", o.Host, links[root].Name).
+			WithHint("add --sudo, or --scope user for a second machine in your own account")
+	}
+	name := o.Name
+	if name == "" && root >= 0 {
+		name = links[root].Name
+	}
+	old := slices.IndexFunc(personal, func(l operator.Link) bool { return l.Name == cmp.Or(name, o.Host) })
+	if old < 0 && name == "" {
+		old = own
+	}
+	switch {
+	case old >= 0 && o.Replace:
+		return &personal[old], nil
+	case old >= 0:
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s has the machine %s in the account %s", o.Host, personal[old].Name, personal[old].Account).
+			WithHint("add --replace to move it to root, or give root's agent another name")
+	case o.Replace && root < 0 && len(personal) > 0:
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot tell which machine at %s to move to root", o.Host).
+			WithHint("name it, as with --name %s, or leave out --replace", command.Quote(personal[0].Name))
+	}
+	return nil, nil
+}
+
+// getsReleases is false after a move, because scripts that were written for a personal account would now run as root.
+func getsReleases(o install.Options) bool { return !o.Sudo || !o.Replace }
+
+// announceRoot names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
+func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) error {
+	if len(keys) == 0 {
+		if p.Team() != nil {
+			list, err := p.Lists().ForMachines()
+			if err != nil {
+				return err
+			}
+			keys = slices.Clone(list.Keys)
+		}
+		own := wire.Signer{Fingerprint: p.Login().Key(), Comment: p.Login().Person()}
+		if own.Fingerprint != "" && !slices.ContainsFunc(keys, func(k wire.Signer) bool { return k.Fingerprint == own.Fingerprint }) {
+			keys = append(keys, own)
+		}
+	}
+	if len(keys) > 0 {
+		c.Notef("Orders of these keys, and of keys that are added later, run as root, whatever sudoers says:")
+	}
+	for _, key := range keys {
+		if key.Limits == nil || !key.Limits.View {
+			c.Notef("  %s  %s (%s)", key.Fingerprint, key.Comment, key.Kind())
+		}
+	}
+	if opts.replace && p.Team() != nil {
+		c.Notef("This command sends no release. To see what would run as root: fleet release sync --dry-run")
+	}
+	return c.Agree(ctx, opts.yes || opts.pace.DryRun, "Install root's agent (yes/no)? ")
+}

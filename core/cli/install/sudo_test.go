@@ -1,0 +1,60 @@
+package install
+
+import (
+	"io"
+	"slices"
+	"testing"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestWhichMachineMovesToRoot(t *testing.T) {
+	personal := []operator.Link{{Name: "app", Account: "deploy"}, {Name: "web", Account: "dana"}}
+	root := []operator.Link{operator.Link{Name: "server", Account: "root"}.ThroughSudo()}
+	move := install.Options{Sudo: true, Replace: true}
+	for name, c := range map[string]struct {
+		o          install.Options
+		links      []operator.Link
+		user, want string
+	}{
+		"the person's own":        {move, personal, "dana", "web"},
+		"a colleague's, by name":  {install.Options{Sudo: true, Replace: true, Name: "web"}, personal, "mo", "web"},
+		"a colleague's, unnamed":  {move, personal, "mo", "conflict"},
+		"a repeat takes no other": {move, slices.Concat(personal, root), "dana", ""},
+		"without --replace":       {install.Options{Sudo: true}, personal, "dana", "conflict"},
+		"beside the others":       {install.Options{Sudo: true, Name: "server"}, personal, "dana", ""},
+		"without --sudo":          {install.Options{}, root, "mo", "conflict"},
+		"a personal one, asked":   {install.Options{Scope: "user"}, root, "mo", ""},
+	} {
+		old, err := predecessor(c.o, c.user, c.links)
+		got := fault.CodeOf(err)
+		if old != nil {
+			got = old.Name
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestInventoryUsesSudoOnlyWhenAsked(t *testing.T) {
+	for _, c := range []struct {
+		variables           string
+		flag, sudo, refused bool
+	}{
+		{variables: `"ansible_become":true`},
+		{flag: true, sudo: true},
+		{variables: `"ansible_become":false`, flag: true},
+		{variables: `"ansible_become_user":"postgres"`, flag: true, refused: true},
+		{variables: `"ansible_become_method":"su"`, flag: true, refused: true},
+	} {
+		text := `{"all":{"hosts":["web"]},"_meta":{"hostvars":{"web":{` + c.variables + `}}}}`
+		hosts, err := parseInventory(&command.Call{Stderr: command.NewText(io.Discard)}, install.Options{Sudo: c.flag}, []byte(text), ansibleDefaults{})
+		if (err != nil) != c.refused || (err == nil && hosts[0].Sudo != c.sudo) {
+			t.Errorf("%+v: got %+v: %v", c, hosts, err)
+		}
+	}
+}

@@ -1,0 +1,285 @@
+package ssh
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+)
+
+// A connection reaches root's agent through one sudo, in one SSH session, in two stages:
+//
+//  1. BecomeRoot starts a shell through sudo. All scripts then take turns in that shell. This needs no program of fleet
+//     on the host, so it serves the first steps of an install.
+//  2. StartGateway makes that shell run the gateway, an SSH server on its standard input and output (package agentd/meeting).
+//     All further shells and streams are channels of the inner connection. The shell lives on, and so does its install lock.
+//
+// After BecomeRoot, nothing runs in the person's account. The password is sent only after sudo's prompt, and only once,
+// so it reaches neither the shell nor sudo's I/O log.
+
+// sudoWithin leaves time to approve a second factor on a phone.
+const sudoWithin = time.Minute
+
+// rootAccess is how far a connection has come through sudo.
+type rootAccess struct {
+	mu      sync.Mutex // held during a stage
+	granted atomic.Bool
+	gateway atomic.Pointer[ssh.Client]
+}
+
+// rootPreamble drops what sudo may have kept of the person's environment. It follows the rules of the constant "command".
+const rootPreamble = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbin:/bin; ` +
+	`unset LC_ALL TMPDIR SSH_AUTH_SOCK XDG_DATA_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS; `
+
+// writableScript prints the directories on the way to $1 that another account can change.
+const writableScript = `d=$1
+set --
+while [ -n "$d" ]; do [ ! -e "$d" ] || set -- "$@" "$d"; d=${d%/*}; done
+find -H "$@" -prune \( ! -user 0 -o -perm -020 -o -perm -002 \) -print`
+
+// ThroughSudo reports whether BecomeRoot has succeeded.
+func (c *Conn) ThroughSudo() bool { return c.root.granted.Load() }
+
+// Fingerprint returns the fingerprint of the host key.
+func (c *Conn) Fingerprint() string { return ssh.FingerprintSHA256(hostkey.Plain(c.Key)) }
+
+// BecomeRoot makes all later work on the connection root's. It must precede all scripts, and does nothing if it has succeeded
+// before. Without a password it uses sudo -n, and the error has the code wire.CodeSudoPassword if sudo wants one.
+func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) error {
+	c.root.mu.Lock()
+	defer c.root.mu.Unlock()
+	if err := c.checkConfirmed(); err != nil || c.ThroughSudo() {
+		return err
+	}
+	if password != nil && password.HostKey != c.Fingerprint() {
+		return fault.New(fault.HostKey, "host_key_changed", "%s does not have the host key that you have confirmed for your sudo password", c.Config)
+	}
+	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
+	defer cancel()
+	defer c.endWith(ctx)()
+	session, gone, err := c.session(ctx)
+	if err != nil {
+		return err
+	}
+	sh := newShell(session, gone)
+	defer context.AfterFunc(ctx, sh.close)()
+	if err = c.startSudo(ctx, sh, password); err == nil {
+		err = c.checkRootData(ctx, sh)
+	}
+	if err != nil {
+		sh.close()
+		return err
+	}
+	c.root.granted.Store(true)
+	c.putShell(sh)
+	return nil
+}
+
+func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPassword) error {
+	ready := mark()
+	prompts := &sudoPrompts{shell: sh, mark: mark()}
+	flags := "-n"
+	if password != nil {
+		flags = "-S -p " + prompts.mark
+		prompts.password.Store(password)
+		defer prompts.password.Store(nil)
+		sh.session.Stderr = prompts
+	}
+	err := sh.start("env LC_ALL=C sudo " + flags + " -H -u root -- /bin/" + fmt.Sprintf(command, ready, rootPreamble))
+	if err == nil {
+		err = sh.until(ready)
+	}
+	switch {
+	case err == nil:
+		sh.ready.Store(true)
+		return nil
+	case errors.Is(err, errEnded):
+		sh.lastWords(ctx)
+	}
+	said := strings.ReplaceAll(sh.stderr.String(), prompts.mark, "")
+	if prompts.repeated.Load() || strings.Contains(said, "incorrect password") {
+		return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "sudo at %s has refused the password, or asks for a second one", c.Config)
+	}
+	if ctx.Err() != nil || strings.TrimSpace(said) == "" {
+		return c.noShell(ctx, err, sh)
+	}
+	return sudoRefusal(c.Config.String(), c.Config.User, said)
+}
+
+// sudoRefusal explains the standard error of a sudo that has failed. sudo has the same exit status for all failures.
+func sudoRefusal(login, user, said string) error {
+	switch {
+	case strings.Contains(said, "must have a tty"):
+		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s requires a terminal (requiretty)", login).
+			WithHint("add this line with visudo on the host: Defaults:%s !requiretty", user)
+	case strings.Contains(said, "password is required"), strings.Contains(said, "authentication is required"):
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", login)
+	}
+	return fault.New(fault.Unreachable, wire.CodeSudoRefused, "cannot use sudo at %s: %q", login, lastLine(said)).
+		WithHint("the host needs sudo, and a line like this in its sudoers: %s ALL=(root) ALL", user)
+}
+
+// sudoPrompts receives sudo's standard error. It answers the first prompt, and gives up at the second one.
+type sudoPrompts struct {
+	shell    *shell
+	mark     string
+	password atomic.Pointer[wire.SudoPassword] // nil once it is sent, or not needed any more
+	repeated atomic.Bool
+}
+
+func (p *sudoPrompts) Write(b []byte) (int, error) {
+	p.shell.stderr.Write(b)
+	switch count := strings.Count(p.shell.stderr.String(), p.mark); {
+	case count == 0 || p.shell.ready.Load():
+	case count > 1:
+		p.repeated.Store(true)
+		p.shell.close()
+	default:
+		if password := p.password.Swap(nil); password != nil {
+			line := slices.Concat(password.Text, []byte{'\n'})
+			p.shell.in.Write(line) // after a failure, the shell does not become ready
+			clear(line)
+		}
+	}
+	return len(b), nil
+}
+
+// checkRootData keeps root from running a program that another account could have replaced.
+func (c *Conn) checkRootData(ctx context.Context, sh *shell) error {
+	out, err := hostshell.OutputOf(sh.exec(hostshell.Script{Args: []string{place.RootData}, Body: writableScript}, 4<<10))
+	if err != nil {
+		return c.lost(ctx, err, sh)
+	}
+	if dir := lastLine(string(out)); dir != "" {
+		return fault.New(fault.Refused, "data_unusable", "another account than root can change %q at %s, so root runs nothing from there", dir, c.Config).
+			WithHint("check what the directory contains; then give it to root, and remove the write permission of its group and of others")
+	}
+	return nil
+}
+
+// gatewayScript runs the first installed version that has a gateway. The current one may be too old, or be missing during
+// an install. The script runs in root's shell itself, and ends that shell with the gateway.
+const gatewayScript = `found=none
+for p in "$1/current/fleet-plugins" "$1"/versions/*/fleet-plugins; do
+  [ -x "$p" ] || continue
+  found=old
+  "$p" ` + wire.GatewayVerb + ` "$2" "$sudo_path"
+  case $? in 1|126|127) ;; *) exit ;; esac
+done
+echo "$found"`
+
+// StartGateway begins the second stage, unless it has begun or the connection does not use sudo. A secret must not be sent
+// before, because sudo may log its input.
+func (c *Conn) StartGateway(ctx context.Context, dirs place.Dirs) error {
+	c.root.mu.Lock()
+	defer c.root.mu.Unlock()
+	switch {
+	case !c.ThroughSudo():
+		return nil
+	case dirs.Data != place.RootData:
+		return fault.New(fault.Refused, "data_unusable", "through sudo, fleet reaches only the agent in %s, and not one in %q", place.RootData, dirs.Data)
+	case c.root.gateway.Load() != nil:
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { c.client.Close() })()
+	sh, _, err := c.takeShell(ctx)
+	if err != nil {
+		c.client.Close()
+		return err
+	}
+	answer, err := askForGateway(sh, dirs)
+	if err == nil && answer != wire.GatewayReady {
+		c.putShell(sh)
+		return c.noGateway(answer)
+	}
+	if err == nil {
+		err = c.logInAtGateway(sh)
+	}
+	if err != nil {
+		c.client.Close() // without root's shell, the connection is useless
+		return c.lost(ctx, err, sh)
+	}
+	return nil
+}
+
+// askForGateway returns the first line of gatewayScript. Unless that is wire.GatewayReady, the shell is idle again.
+func askForGateway(sh *shell, dirs place.Dirs) (string, error) {
+	end, err := sh.send(gatewayScript, []string{dirs.Data, dirs.Runtime})
+	if err != nil {
+		return "", err
+	}
+	line, err := sh.out.ReadSlice('\n')
+	answer := string(line)
+	if err == nil && answer != wire.GatewayReady {
+		_, err = sh.result(end, 0)
+	}
+	return answer, err
+}
+
+func (c *Conn) noGateway(answer string) error {
+	install := hostshell.CommandLine(append([]string{"fleet", "install", "--sudo"}, c.params.Args...))
+	if answer == "old\n" {
+		return tooold.Agent(c.Config.Alias, "to be reached through sudo").WithHint("%s", install)
+	}
+	return fault.New(fault.NotFound, "not_installed", "no agent is installed for root at %s", c.Config).WithHint("%s", install)
+}
+
+func (c *Conn) logInAtGateway(sh *shell) error {
+	// The gateway has a new key each time. The outer connection has authenticated the host.
+	conf := &ssh.ClientConfig{User: "root", ClientVersion: "SSH-2.0-fleet", HostKeyCallback: ssh.InsecureIgnoreHostKey()}
+	conn, channels, requests, err := ssh.NewClientConn(&stream{shell: sh}, wire.GatewayVerb, conf)
+	if err != nil {
+		return err
+	}
+	c.root.gateway.Store(ssh.NewClient(conn, channels, requests))
+	sh.gone() // from now on, only the gateway's sessions count
+	c.wg.Go(func() {
+		conn.Wait()
+		c.client.Close()
+	})
+	return nil
+}
+
+// channelOpener returns the client that opens sessions and streams. In the first stage it refuses, as a server with one
+// session does, so that scripts wait for root's shell.
+func (c *Conn) channelOpener() (*ssh.Client, error) {
+	switch gateway := c.root.gateway.Load(); {
+	case gateway != nil:
+		return gateway, nil
+	case !c.ThroughSudo():
+		return c.client, nil
+	case c.sessions.none():
+		return nil, fault.New(fault.Unreachable, "ssh", "root's shell at %s has ended", c.Config)
+	}
+	return nil, &ssh.OpenChannelError{Reason: ssh.ResourceShortage, Message: "sudo has started only one shell"}
+}
+
+// dialThroughSudo opens a stream to one of the agent's sockets, which the gateway knows by their names.
+func (a *AgentSocket) dialThroughSudo(ctx context.Context, socket string) (net.Conn, error) {
+	// Callers poll the agent with short deadlines, and an interrupted start would end the connection.
+	if err := a.conn.StartGateway(context.WithoutCancel(ctx), a.dirs); err != nil {
+		return nil, err
+	}
+	conn, err := a.conn.DialUnix(ctx, socket)
+	if _, refused := errors.AsType[*ssh.OpenChannelError](err); refused {
+		return nil, cmp.Or(a.checkSocket(ctx, socket), a.down())
+	}
+	return conn, err
+}

@@ -1,0 +1,112 @@
+package sudo
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"golang.org/x/term"
+
+	"fleet.example/fleet/core/command"
+)
+
+const (
+	askpassWithin = 5 * time.Minute
+	maxAnswer     = 4 << 10 // bytes
+)
+
+// Prompter is a Person at the terminal, or behind the program in SSH_ASKPASS. SSH_ASKPASS_REQUIRE chooses as in ssh(1).
+type Prompter struct{ Call *command.Call }
+
+// Confirm implements Person. An askpass program must print yes, so one that only prints the password confirms nothing.
+func (p Prompter) Confirm(ctx context.Context, question string) (bool, error) {
+	answer, err := p.ask(ctx, question, readLine)
+	word := strings.ToLower(strings.TrimSpace(string(answer)))
+	return word == "yes" || word == "y", err
+}
+
+// Password implements Person.
+func (p Prompter) Password(ctx context.Context, prompt string) ([]byte, error) {
+	return p.ask(ctx, prompt, func(tty *os.File) ([]byte, error) { return term.ReadPassword(int(tty.Fd())) })
+}
+
+func (p Prompter) ask(ctx context.Context, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+	c := p.Call
+	program := c.Getenv("SSH_ASKPASS")
+	require := c.Getenv("SSH_ASKPASS_REQUIRE")
+	prefersProgram := program != "" && (require == "prefer" || require == "force")
+	if !prefersProgram && !c.NoInput() {
+		if tty, isFile := c.Stdin.(*os.File); isFile && c.Interactive() {
+			return askTerminal(ctx, tty, c.Stderr.Raw(), prompt, read)
+		}
+		if tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil { // as below rsync
+			defer tty.Close()
+			return askTerminal(ctx, tty, tty, prompt, read)
+		}
+	}
+	if program == "" || require == "never" {
+		return nil, ErrNobody
+	}
+	return askProgram(ctx, program, prompt)
+}
+
+func askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+	state, err := term.GetState(int(tty.Fd()))
+	if err != nil {
+		return nil, err
+	}
+	defer term.Restore(int(tty.Fd()), state) // after Ctrl-C, the terminal needs its echo back
+	var answer []byte
+	done := make(chan error, 1)
+	go func() { // this goroutine ends when the person has typed a line, or when the program ends
+		var err error
+		answer, err = read(tty)
+		done <- err
+	}()
+	// The prompt is a whole line, because the count of a command for many machines overwrites the last line.
+	fmt.Fprintf(screen, "\r\x1b[K%s\n", prompt)
+	select {
+	case err := <-done:
+		if err == io.EOF {
+			return nil, nil
+		}
+		return answer, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// readLine relies on a terminal returning one line for each read.
+func readLine(tty *os.File) ([]byte, error) {
+	line := make([]byte, maxAnswer)
+	n, err := tty.Read(line)
+	return line[:n], err
+}
+
+// askProgram returns the first line that an askpass program prints, or nothing if the person has cancelled.
+func askProgram(ctx context.Context, program, prompt string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, askpassWithin)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, prompt)
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil { // the error would quote the variable, which may hold the password by mistake
+		return nil, errors.New("cannot run the program that SSH_ASKPASS names")
+	}
+	defer context.AfterFunc(ctx, func() { out.Close() })()
+	text, _ := io.ReadAll(io.LimitReader(out, maxAnswer))
+	out.Close()
+	if cmd.Wait() != nil {
+		return nil, ctx.Err()
+	}
+	line, _, _ := bytes.Cut(text, []byte{'\n'})
+	return bytes.TrimSuffix(line, []byte{'\r'}), nil
+}
