@@ -51,7 +51,7 @@ A member can run anything on all machines. These flags limit the key:
   --allow         only this command, as in fleet help signers add
   --allow-script  only this script
   --allow-fetch   only --fetch below DIR, but not from the agent's directory
-  --on            only on the machines that match now; the key still sees all machines
+  --on            only on the machines that match now; it still sees all
   --until         only before DATE, at the machines, the depot and the plane
   --view          no orders and no output
 
