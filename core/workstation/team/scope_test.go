@@ -16,7 +16,7 @@ func TestScopeChoosesMachines(t *testing.T) { // R46
 		{ID: "3", Name: "deleted", Address: "c", Labels: moor, Deleted: true},
 	}
 	job := limitedTo(wire.SignerLimits{Fetch: []string{"/srv"}}).Signer
-	for on, want := range map[string]string{"a": "a", "a b": "a b", "site=moor": "a", "site!=moor": "b", "!site": "", "deleted": ""} {
+	for on, want := range map[string]string{"a": "a", "a b": "a b", "site=moor": "a", "site!=moor": "b", "!site": "b", "deleted": ""} {
 		scope, err := ParseScope("--on", strings.Fields(on))
 		if err != nil {
 			t.Fatal(err)
