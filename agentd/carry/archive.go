@@ -102,11 +102,10 @@ func (s *archiveSource) unpackWhole(ctx context.Context, offer *depot.Offer, dir
 	defer archive.Close()
 	s.downloaded += s.files.SizeBytes
 	if s.release == "" || !s.kept.HasRoom(s.files.SizeBytes) {
-		_, err = parcel.Unpack(archive, dir, true)
-		return err
+		return s.unpackChecked(archive, dir)
 	}
 	spare := s.newCopy()
-	_, err = parcel.Unpack(io.TeeReader(archive, spare), dir, true)
+	err = s.unpackChecked(io.TeeReader(archive, spare), dir)
 	if spare.finish() == nil {
 		s.kept.Keep(s.release, s.files.SHA256, spare.path)
 	}
@@ -193,4 +192,14 @@ func (c *archiveCopy) finish() error {
 		return errOtherArchive
 	}
 	return nil
+}
+
+// unpackChecked verifies the hash of a version, so that a whole download and a patch cannot give different files.
+func (s *archiveSource) unpackChecked(archive io.Reader, dir string) error {
+	sum := sha256.New()
+	_, err := parcel.Unpack(io.TeeReader(archive, sum), dir, true)
+	if err == nil && s.release != "" && hex.EncodeToString(sum.Sum(nil)) != s.files.SHA256 {
+		return depot.ErrWrongFiles
+	}
+	return err
 }

@@ -48,7 +48,7 @@ func inspect(dir string) error {
 			return fmt.Errorf("a limited key may not bring the link %q, which leads outside its files", name)
 		}
 		if name == e.Name() && loadsItself(root, name) {
-			return fmt.Errorf("a limited key may not bring %q, which an interpreter could load from the working directory; put it into an archive", name)
+			return fmt.Errorf("a limited key may not bring %q, which an interpreter could load from the working directory; put it into a directory", name)
 		}
 		return nil
 	})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -136,7 +137,11 @@ func (s *sender) storeFiles(ctx context.Context, r *Release, v *Revision, job *b
 	work.Files, err = depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number), archive)
 	done()
 	if err != nil {
-		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), s.dropFiles(ctx, r, work.Files))
+		left := s.dropFiles(ctx, r, work.Files)
+		if left != nil && depot.IsFull(err) { // no retry, because the shelf would keep the pieces with the old key
+			return fault.New(fault.Refused, "depot_refused", "cannot upload the files: %v; %v", err, left)
+		}
+		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), left)
 	}
 	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
 	if r.trustOf(v.signer) != full {
