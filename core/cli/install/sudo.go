@@ -57,7 +57,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *env.Env, p *operato
 	if !usesSudo {
 		return nil, nil
 	}
-	factory.Of(e.Call).Sudo.ConfirmsAll = opts.yes
+	factory.Of(e.Call).Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // a colleague can change a link
 	return moves, opts.announceRoot(ctx, e.Call, p, hosts[0].StatementSigners)
 }
 

@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // Done is a machine's successful result.
@@ -29,10 +28,15 @@ func (s *Selection) Each(ctx context.Context, c *command.Call, machines []lookup
 	if !s.Many() {
 		return s.single(ctx, c, machines[0], do)
 	}
-	return s.each(context.WithValue(ctx, selectedKey{}, machines), c, machines, do, table)
+	return s.each(WithSelected(ctx, machines), c, machines, do, table)
 }
 
 type selectedKey struct{}
+
+// WithSelected returns a context for which Selected returns the machines.
+func WithSelected(ctx context.Context, machines []lookup.Machine) context.Context {
+	return context.WithValue(ctx, selectedKey{}, machines)
+}
 
 // Selected returns the list of machines for which Each has called a Do function with ctx. It is nil for a single machine.
 func Selected(ctx context.Context) []lookup.Machine {
@@ -204,6 +208,6 @@ func (s *Selection) WhereReached(ctx context.Context, report *Report, order []in
 	r := s.newRun(report, do)
 	r.pacer.gradual = !s.ParallelGiven
 	r.returnsUnreached = true
-	r.run(sudo.Quietly(ctx), order) // an order needs no password
+	r.run(ctx, order)
 	return r.unreached
 }

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // orOrder is one command that can leave orders.
@@ -161,7 +162,11 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error {
 	slices.SortStableFunc(machines, func(a, b lookup.Machine) int { return nameset.Compare(a.Name, b.Name) })
 	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
-	unreached := r.sel.WhereReached(ctx, report, r.presentFirst(machines), r.overSSH)
+	reaching := fanout.WithSelected(ctx, machines) // one question covers all hosts
+	if !r.onlyUnlinked {
+		reaching = sudo.Quietly(reaching) // an order needs no password
+	}
+	unreached := r.sel.WhereReached(reaching, report, r.presentFirst(machines), r.overSSH)
 	report.Flush()
 	if ctx.Err() != nil {
 		return ctx.Err()

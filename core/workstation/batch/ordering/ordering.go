@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // Batches names the field of Client that works without a command line.
@@ -123,7 +124,7 @@ type linkedAgents struct {
 }
 
 func (l linkedAgents) Identity(ctx context.Context, m lookup.Machine) (*wire.Identity, error) {
-	agent, err := l.via.AgentOf(ctx, fanout.Alone(l.call, m))
+	agent, err := l.via.AgentOf(sudo.Quietly(ctx), fanout.Alone(l.call, m))
 	if err != nil {
 		return nil, err
 	}
