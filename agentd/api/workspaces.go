@@ -47,6 +47,7 @@ func (s *Server) createWorkspace(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	one, err := s.Workspaces.Create(r.Context(), req)
+	s.record(r, operation(wire.ActivityFile, "create-workspace", req.Name), err)
 	if err != nil {
 		return err
 	}
@@ -62,6 +63,7 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	done, err := s.Workspaces.Remove(r.Context(), name, req.Env,
 		func() (int, error) { return s.Sessions.CountUsing(name) },
 		func() error { return s.Sessions.Forget(name) })
+	s.record(r, operation(wire.ActivityFile, "remove-workspace", name), err)
 	if err != nil {
 		return err
 	}
@@ -76,6 +78,7 @@ func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
 	}
 	name := r.PathValue("name")
 	kept, err := s.Workspaces.Clean(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.CountUsing(name) })
+	s.record(r, operation(wire.ActivityFile, "clean-workspace", name), err)
 	if err != nil {
 		return err
 	}

@@ -73,6 +73,7 @@ func (m *Manager) Forget(workspace string) error {
 		if r, err := m.load(id); err != nil || r.Workspace != workspace {
 			continue
 		}
+		m.recordEnd(id)
 		errs = append(errs, m.remove(id))
 	}
 	return errors.Join(errs...)

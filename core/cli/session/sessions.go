@@ -164,6 +164,9 @@ func sessionWords(s wire.Session) []string {
 	}
 	if s.Person != "" {
 		text += " (by " + s.Person + ")"
+		if s.By.Source == wire.SourceSignature && s.By.Name != s.Person {
+			text += " (that name is claimed; signed by " + personWords(s.By) + ")"
+		}
 	} else if s.By.Source == wire.SourceSudo {
 		text += " (by " + s.By.Name + ")"
 	}
