@@ -2,6 +2,7 @@ package backup
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
@@ -12,6 +13,7 @@ import (
 	"strings"
 
 	"filippo.io/age"
+	"github.com/klauspost/compress/gzip"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/tarfiles"
@@ -30,9 +32,10 @@ func (d digester) hex() string { return hex.EncodeToString(d.Sum(nil)) }
 
 // Writer writes a backup. It keeps no plain text anywhere.
 type Writer struct {
-	encrypted io.WriteCloser
-	archive   *tar.Writer
-	digest    digester
+	encrypted  io.WriteCloser
+	compressed *gzip.Writer
+	archive    *tar.Writer
+	digest     digester
 }
 
 // NewWriter begins a backup for a RecoveryKey.Recipient.
@@ -45,7 +48,8 @@ func NewWriter(w io.Writer, recipient string) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{encrypted, tar.NewWriter(encrypted), digester{sha256.New()}}, nil
+	compressed := gzip.NewWriter(encrypted)
+	return &Writer{encrypted, compressed, tar.NewWriter(compressed), digester{sha256.New()}}, nil
 }
 
 // Add writes one file.
@@ -71,7 +75,7 @@ func (w *Writer) Finish(sign func(digest string) ([]byte, error)) error {
 	if _, err := signerOf(text, w.digest.hex()); err != nil {
 		return err
 	}
-	return errors.Join(w.Add(signatureFile, text), w.archive.Close(), w.encrypted.Close())
+	return errors.Join(w.Add(signatureFile, text), w.archive.Close(), w.compressed.Close(), w.encrypted.Close())
 }
 
 // Archive is a verified backup. Its file must stay open.
@@ -111,8 +115,9 @@ func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
 }
 
 // IsServerBackup reports whether a file begins as a server's backup does.
-func IsServerBackup(file io.ReaderAt) bool {
-	const magic = "age-encryption.org/"
+func IsServerBackup(file io.ReaderAt) bool { return beginsWith(file, "age-encryption.org/") }
+
+func beginsWith(file io.ReaderAt, magic string) bool {
 	start := make([]byte, len(magic))
 	_, err := file.ReadAt(start, 0)
 	return err == nil && string(start) == magic
@@ -140,7 +145,16 @@ func (a *Archive) verify() (pin string, err error) {
 
 // Each visits all files.
 func (a *Archive) Each(visit tarfiles.Visit) error {
-	return tarfiles.Each(io.NewSectionReader(a.plain, 0, a.size), visit)
+	const gzipMagic = "\x1f\x8b" // RFC 1952; a tar archive begins with a file's name
+	plain := io.NewSectionReader(a.plain, 0, a.size)
+	if !beginsWith(plain, gzipMagic) {
+		return tarfiles.Each(plain, visit)
+	}
+	archive, err := gzip.NewReader(bufio.NewReaderSize(plain, 64<<10))
+	if err != nil {
+		return err
+	}
+	return tarfiles.Each(archive, visit)
 }
 
 // Read returns one file of at most "limit" bytes.

@@ -3,6 +3,7 @@ package backup
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -36,15 +37,39 @@ func newAuthority() *ca.Server {
 	return a
 }
 
-// plainBackup returns the tar archive in a backup.
-func plainBackup(t testing.TB, a *ca.Server, key RecoveryKey) []byte {
+func newBackup(t testing.TB, a *ca.Server, key RecoveryKey, content string) *bytes.Reader {
 	var file bytes.Buffer
 	w := must(NewWriter(&file, key.Recipient))
-	err := errors.Join(w.Add("plane/ab", []byte("the content")), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
+	err := errors.Join(w.Add("plane/ab", []byte(content)), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return must(io.ReadAll(must(age.Decrypt(&file, must(age.ParseX25519Identity(key.Private.Reveal()))))))
+	return bytes.NewReader(file.Bytes())
+}
+
+func decrypt(key RecoveryKey, file io.Reader) io.Reader {
+	return must(age.Decrypt(file, must(age.ParseX25519Identity(key.Private.Reveal()))))
+}
+
+// plainBackup returns the tar archive in a backup. Older versions encrypt that archive without compressing it.
+func plainBackup(t testing.TB, a *ca.Server, key RecoveryKey) []byte {
+	return must(io.ReadAll(must(gzip.NewReader(decrypt(key, newBackup(t, a, key, "the content"))))))
+}
+
+func TestBackupIsCompressed(t *testing.T) {
+	a := newAuthority()
+	key := must(NewRecoveryKey(ca.Pin(a.Root)))
+	content := strings.Repeat("an audit entry\n", 100_000)
+	file := newBackup(t, a, key, content)
+	if file.Size() > int64(len(content)/10) {
+		t.Errorf("the backup has %d bytes", file.Size())
+	}
+	if got := must(must(Open(file, file.Size(), key)).Read("plane/ab", 2<<20)); string(got) != content {
+		t.Error("the content has changed")
+	}
+	if _, err := Open(file, file.Size()-1, key); fault.CodeOf(err) != "backup_altered" {
+		t.Errorf("a backup that is cut short gives %v", err)
+	}
 }
 
 func encrypt(key RecoveryKey, plain []byte) []byte {
@@ -114,6 +139,7 @@ func FuzzOpen(f *testing.F) {
 	a := newAuthority()
 	key := must(NewRecoveryKey(ca.Pin(a.Root)))
 	f.Add(plainBackup(f, a, key))
+	f.Add(must(io.ReadAll(decrypt(key, newBackup(f, a, key, "the content")))))
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		file := encrypt(key, plain)
 		if archive, err := Open(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.Read("plane/ab", 100))) != "the content" {

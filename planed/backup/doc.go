@@ -2,9 +2,9 @@
 //
 // # Format
 //
-// The file is a tar archive of regular files, encrypted with age for the recovery key. Its last file, signature.json, has the
+// The file is a tar archive of regular files, compressed with gzip and encrypted with age for the recovery key. Its last file, signature.json, has the
 // plane's root and intermediate certificates, and the intermediate's SSHSIG over a digest of the names, sizes and contents of all
-// other files, in their sequence.
+// other files, in their sequence. Open also reads the backups of older versions, which are not compressed.
 //
 // # Invariants
 //

@@ -34,10 +34,13 @@ func (e *BackupError) Error() string {
 	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, printable.Time(e.At))
 }
 
-// MarkBackup marks a file written by Store.Backup, so that a plane refuses to use it without a restore.
+// MarkBackup compacts a file written by Store.Backup, and marks it so that a plane refuses to use it without a restore.
 func MarkBackup(path string, at time.Time, root store.Root) error {
 	encoded, err := json.Marshal(root)
 	if err != nil {
+		return err
+	}
+	if err := compact(path); err != nil {
 		return err
 	}
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
