@@ -18,6 +18,9 @@ func (o *Order) WentWrong(now time.Time) bool {
 	return o.LacksFiles || (o.Failed(now) && !stopped)
 }
 
+// CannotGoWrong reports whether the order has ended without a failure, and no late report can change that. It needs no Terms.
+func (o *Order) CannotGoWrong() bool { return o.final() && !o.Failed(o.EndedAt) && !o.LacksFiles }
+
 // OutdatedOn reports whether the order's result no longer matters, because its machine is deleted, or has installed the
 // order's version or a later one since. The row can be nil.
 func (o *Order) OutdatedOn(r *machine.Row) bool {

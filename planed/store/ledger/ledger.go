@@ -116,6 +116,8 @@ type Ledger struct {
 	used    map[string]time.Time // when each token was last used; FlushTokens writes and removes the entries
 	// lines is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
 	lines order.Lines
+
+	suspects suspects
 }
 
 // New returns the ledger of a store.

@@ -26,7 +26,12 @@ type orderSearch struct {
 	by    machine.By
 	found []*order.Order
 	next  uint64 // the search goes on below this number; 0 at the beginning and at the end
+
+	suspects []uint64 // set if usesSuspects is true
 }
+
+// usesSuspects reports whether the search is for failures, and has no better index.
+func (q *orderSearch) usesSuspects() bool { return q.Failed && q.Machine == "" && q.Batch == "" }
 
 // Orders implements store.Orders.
 func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
@@ -43,6 +48,12 @@ func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine
 	f.Failed = f.Failed || f.Unresolved
 	f.OrLacksFiles = f.OrLacksFiles || f.Unresolved
 	q := &orderSearch{OrderFilter: f, by: by, next: f.Before}
+	if q.usesSuspects() {
+		isFirstPage := f.Before == 0
+		if q.suspects, err = s.suspects.current(ctx, s.backend, isFirstPage); err != nil {
+			return nil, 0, nil, err
+		}
+	}
 	for more := true; more; more = q.next != 0 && len(q.found) < f.Limit {
 		if err := ctx.Err(); err != nil {
 			return nil, 0, nil, err
@@ -179,7 +190,7 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 // names an order that was deleted.
 func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) error {
 	before := cmp.Or(q.next, math.MaxUint64)
-	if q.Machine == "" && q.Batch == "" {
+	if q.Machine == "" && q.Batch == "" && !q.usesSuspects() {
 		return t.Scan(Orders, Range{Before: SeqKey(before)}, f)
 	}
 	numbers, err := q.indexed(t)
@@ -200,9 +211,11 @@ func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) err
 	return nil
 }
 
-// indexed returns the numbers of the orders of the filter's batch or machine.
+// indexed returns the numbers of the orders of the filter's batch or machine, or of the suspects.
 func (q *orderSearch) indexed(t Reader) ([]uint64, error) {
 	switch {
+	case q.usesSuspects():
+		return slices.Clone(q.suspects), nil
 	case q.Batch != "":
 		return ordersOfBatches(t, q.Batch, q.Submitter)
 	case q.ID == "":
