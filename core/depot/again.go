@@ -60,7 +60,7 @@ func withIndex(ctx context.Context, room Reservation, route Route, files wire.Or
 	if err != nil {
 		return nil, err
 	}
-	writer := NewWriter(&grant, route)
+	writer := writerIn(room, &grant, route)
 	defer writer.Close()
 	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, place, data) })
 }

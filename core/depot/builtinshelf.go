@@ -113,6 +113,9 @@ func (s builtInShelf) token(room Reservation) (string, error) {
 	return builtIn.room.token(ShelfSlot(s.id)).Reveal(), nil
 }
 
+// smallDocument is the size, in bytes, up to which Put first tries without asking what the depot has. That saves a round trip.
+const smallDocument = 128 << 10
+
 func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, data []byte, until time.Time) error {
 	token, err := s.token(room)
 	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
@@ -125,6 +128,9 @@ func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, da
 	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
 	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
+	if len(data) <= smallDocument && w.putFromStart(ctx, path, digest, data) == nil {
+		return nil
+	}
 	err = persist(ctx, personPatience, func() error { return w.putRest(ctx, path, digest, data) })
 	if errors.Is(err, errCannotContinue) {
 		return ErrNoShelf

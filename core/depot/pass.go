@@ -30,6 +30,8 @@ type Pass struct {
 	// Sign signs in wire.NamespacePass, and Keep stores a new token. Each is called at most once.
 	Sign func(message []byte) ([]byte, error)
 	Keep func(secret.Text) error
+	// RenewsFirst gets a new pass without waiting for the depot to ask for one, which saves a round trip.
+	RenewsFirst bool
 
 	mu      sync.Mutex
 	renewed bool
@@ -56,8 +58,10 @@ func (p *Pass) present(ctx context.Context, c *Client, send func(http.Header) er
 	if p == nil {
 		return send(nil)
 	}
-	if err := send(p.header()); !HasStatus(err, http.StatusUnauthorized) {
-		return err
+	if !p.RenewsFirst {
+		if err := send(p.header()); !HasStatus(err, http.StatusUnauthorized) {
+			return err
+		}
 	}
 	if err := p.renewOnce(ctx, c); err != nil {
 		return err

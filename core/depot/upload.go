@@ -69,6 +69,13 @@ func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (er
 	}
 }
 
+// putFromStart is one attempt of putRest that assumes that the depot has nothing of the object.
+func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte) error {
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}, HeaderOffset: {"0"}}
+	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, body: [][]byte{data}, limit: maxText})
+	return err
+}
+
 // position is how much of an object the depot has.
 type position struct {
 	mac    string

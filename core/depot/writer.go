@@ -25,6 +25,14 @@ func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
 	return &Writer{client: NewClient(grant.URL, grant.Pin, route), grant: grant, silence: uploadSilentFor}
 }
 
+// writerIn is NewWriter for a person's own grant. It uses the open connections of a built-in depot's room.
+func writerIn(room Reservation, grant *wire.DepotGrant, route Route) *Writer {
+	if builtIn, is := room.(*builtInRoom); is {
+		return &Writer{client: builtIn.client.Borrow(), grant: grant, silence: uploadSilentFor}
+	}
+	return NewWriter(grant, route)
+}
+
 // Put stores an object. It is safe to repeat. With the same bytes, the built-in depot continues where it was cut off.
 func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 	if w.grant.Puts != nil {

@@ -64,6 +64,9 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
 	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
 
+	mux.Handle("POST "+depot.PathShelfObjects+"{id}", s.handle(s.readManyFromShelf))     // see checkMayRead
+	mux.Handle("DELETE "+depot.PathShelfObjects+"{id}", s.handle(s.deleteManyFromShelf)) // a signer of the depot or of that team
+
 	mux.Handle("POST "+depot.PathOwnTeams, s.handle(s.listOwnTeams))                                     // a signer
 	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.handle(s.givePass))                        // a present key of that team
 	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                         // the holder of its pass

@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// shelfPage is the number of names in one answer.
-const shelfPage = 1000
+// shelfPage is the number of names in one answer. With the longest names, it is still below the depot.MaxObject that clients read.
+const shelfPage = 12_000
 
 // shelfPath returns the label.Path of the object that a request names.
 func shelfPath(r *http.Request) (string, error) {
@@ -143,7 +143,12 @@ func (s *Server) deleteFromShelf(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	err = s.shelves.remove(path, func(l label) bool { return full || l.Signer == signer })
+	return s.deleteAs(signer, full, path)
+}
+
+// deleteAs removes objects for a result of shelfWriter.
+func (s *Server) deleteAs(signer string, full bool, paths ...string) error {
+	err := s.shelves.removeAll(paths, func(l label) bool { return full || l.Signer == signer })
 	if errors.Is(err, errNotOwn) {
 		return refusal{http.StatusForbidden, err.Error()}
 	}

@@ -96,6 +96,9 @@ func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
 		if step.do == "put" {
 			err = shelf.Put(t.Context(), room, step.name, []byte("x"), time.Time{})
 		} else {
+			if err := depot.DeleteMany(t.Context(), shelf, room, []string{step.name}); (err == nil) != step.works {
+				t.Errorf("step %d, in bulk: %v", i, err)
+			}
 			err = shelf.Delete(t.Context(), room, step.name)
 		}
 		if (err == nil) != step.works {

@@ -202,6 +202,20 @@ func (s *shelves) commit(l label, upload string) error {
 
 // remove removes an object, if it exists. It returns errNotOwn if allowed() returns false.
 func (s *shelves) remove(path string, allowed func(label) bool) error {
+	return s.removeAll([]string{path}, allowed)
+}
+
+// removeAll is remove for each path in turn, until one fails. It flushes the directory once.
+func (s *shelves) removeAll(paths []string, allowed func(label) bool) (err error) {
+	for _, path := range paths {
+		if err = s.unlink(path, allowed); err != nil {
+			break
+		}
+	}
+	return errors.Join(err, durable.SyncDir(s.dir))
+}
+
+func (s *shelves) unlink(path string, allowed func(label) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i, found := s.find(path)
@@ -211,10 +225,7 @@ func (s *shelves) remove(path string, allowed func(label) bool) error {
 	if !allowed(s.labels[i]) {
 		return errNotOwn
 	}
-	if err := s.removeAt(i); err != nil {
-		return err
-	}
-	return durable.SyncDir(s.dir)
+	return s.removeAt(i)
 }
 
 // removeAt removes the object of a label. The caller holds the mutex.

@@ -76,4 +76,19 @@ func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *de
 	must(shelf.Delete(ctx, room, "a/b/files.0"))
 	must(shelf.Delete(ctx, room, "a/b/files.0"))
 	wantNames("a", "a.b")
+
+	must(shelf.Put(ctx, room, "x/deeper/1", []byte("x"), time.Time{}))
+	var read []string
+	must(depot.ReadMany(ctx, shelf, []string{"a", "a.b", "none/", "x/", "x/later"}, func(item depot.ShelfItem, data []byte) {
+		read = append(read, item.Name+"="+string(data))
+	}))
+	slices.Sort(read)
+	if want := []string{"a.b=first", "x/again=x", "x/later=x"}; !slices.Equal(read, want) {
+		t.Errorf("want %q, got %q", want, read)
+	}
+	if depot.DeleteMany(ctx, shelf, room, []string{"x/"}) == nil {
+		t.Error("a directory has passed as a name")
+	}
+	must(depot.DeleteMany(ctx, shelf, room, []string{"x/again", "a", "x/deeper/1"}))
+	wantNames("", "a.b", "x/later")
 }
