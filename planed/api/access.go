@@ -22,6 +22,7 @@ var limitedRoutes = map[string]string{
 	"GET " + wire.PathOrders + "/{machine}/{id}":            wire.ScopeRead,
 	"GET " + wire.PathBatches:                               wire.ScopeRead,
 	"GET " + wire.PathBatches + "/{submitter}/{id}":         wire.ScopeRead,
+	"POST " + wire.PathBatchLookup:                          wire.ScopeRead,
 	"GET " + wire.PathReleases:                              wire.ScopeRead,
 	"POST " + wire.PathLogout:                               wire.ScopeRead,
 	"POST " + wire.PathWebLinks:                             wire.ScopeRead,

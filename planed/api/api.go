@@ -271,7 +271,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	}
 	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
 	// Two POST requests are exempt too, because they are read-only.
-	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout && rt.Path != wire.PathResolve && rt.Path != wire.PathOrderSupport {
+	onlyReads := rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathOrderSupport || rt.Path == wire.PathBatchLookup
+	if !onlyReads && rt.Path != wire.PathLogout {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
 			from = admissionAccounts(c.with, c.who)

@@ -185,6 +185,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/orders/support":                      readOrder,
 		"POST /v1/batches":                             order,
 		"GET /v1/batches":                              readOrder,
+		"POST /v1/batch-lookup":                        readOrder,
 		"GET /v1/releases":                             readOrder,
 		"GET /v1/batches/{submitter}/{id}":             readOrder,
 		"POST /v1/batches/{submitter}/{id}/cancel":     order,
@@ -264,7 +265,7 @@ func TestTokensCannotCreateAnything(t *testing.T) { // R8
 		}
 		// The exceptions below create nothing that gives access. That is true of orders too, because a machine runs
 		// an order only if one of its signers has signed it.
-		aboutOrders := strings.HasPrefix(rt.Path, wire.PathOrders) || strings.HasPrefix(rt.Path, wire.PathBatches) || rt.Path == wire.PathReleases
+		aboutOrders := strings.HasPrefix(rt.Path, wire.PathOrders) || strings.HasPrefix(rt.Path, wire.PathBatches) || rt.Path == wire.PathReleases || rt.Path == wire.PathBatchLookup
 		if rt.Path != wire.PathMachines+"/{id}/requests" && rt.Path != wire.PathRotations+"/{kind}" && !aboutOrders {
 			t.Errorf("%s %s changes something and is open to tokens", rt.Method, rt.Path)
 		}

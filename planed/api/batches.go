@@ -125,6 +125,31 @@ func (a *API) batches(c *call) error {
 	return c.answerOr(wire.Batches{Schema: wire.SchemaBatches, Batches: all}, err)
 }
 
+// lookUpBatches handles POST /v1/batch-lookup.
+func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
+	if len(lookup.Batches) > wire.MaxBatchLookup {
+		return bad(`"batches" can have at most %d elements`, wire.MaxBatchLookup)
+	}
+	found := []wire.Batch{}
+	seen := map[wire.BatchName]bool{}
+	for _, name := range lookup.Batches {
+		if seen[name] || wire.CheckName(name.Submitter) != nil || !wire.IsOrderID(name.ID) {
+			continue
+		}
+		seen[name] = true
+		if err := c.ctx().Err(); err != nil {
+			return err
+		}
+		b, err := a.Store.Batch(c.ctx(), name.Submitter, name.ID, c.by(), a.Now())
+		if err == nil {
+			found = append(found, b)
+		} else if !errors.Is(err, store.ErrNotFound) {
+			return err
+		}
+	}
+	return c.answer(wire.Batches{Schema: wire.SchemaBatches, Batches: found})
+}
+
 // batchPath returns the submitter and the batch ID from the path of the request.
 func (c *call) batchPath() (submitter, id string, err error) {
 	submitter, id = c.r.PathValue("submitter"), c.r.PathValue("id")

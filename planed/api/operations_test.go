@@ -81,6 +81,7 @@ var operations = map[string]operation{
 	"GET /v1/batches":                          op("listBatches", "List batches, newest first", nil, wire.Batches{}, "id"),
 	"GET /v1/batches/{submitter}/{id}":         op("showBatch", "Show a batch with its counts", nil, wire.Batch{}),
 	"POST /v1/batches/{submitter}/{id}/cancel": op("cancelBatch", "Cancel the waiting orders of a batch", nil, wire.BatchCancelAnswer{}),
+	"POST " + wire.PathBatchLookup:             op("lookUpBatches", "Get many batches by their names", wire.BatchLookup{}, wire.Batches{}),
 	"GET " + wire.PathReleases:                 op("listReleases", "List the releases of all machines, and their orders", nil, wire.ReleaseReport{}),
 	"POST " + wire.PathOrderClaim:              op("claimOrder", "Pick up the next order", wire.OrderClaim{}, wire.OrderOffer{}),
 	"POST " + wire.PathOrderRenew:              op("renewOrder", "Confirm that the machine still has an order", nil, wire.OrderLease{}),

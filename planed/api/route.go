@@ -114,6 +114,7 @@ var Routes = []Route{
 	{"GET", wire.PathBatches, Scoped, readOrderScope, 0, (*API).batches},
 	{"GET", wire.PathBatches + "/{submitter}/{id}", Scoped, readOrderScope, 0, (*API).batch},
 	{"POST", wire.PathBatches + "/{submitter}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelBatch},
+	{"POST", wire.PathBatchLookup, Scoped, readOrderScope, wire.MaxBatchLookup * 256, body((*API).lookUpBatches)},
 	{"GET", wire.PathReleases, Scoped, readOrderScope, 0, (*API).releases},
 	{"POST", wire.PathOrderClaim, Machine, nil, claimBody, (*API).claimOrder},
 	{"POST", wire.PathOrderRenew, Machine, nil, tinyBody, (*API).renewOrder},

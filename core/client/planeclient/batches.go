@@ -135,6 +135,34 @@ func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, e
 	return request[wire.Batch](ctx, c, "GET", batchPath(submitter, id), nil)
 }
 
+// LookUpBatches is Batch for many names at once. The result has nil for a batch that the plane lacks. It is empty if the plane
+// is too old for the request.
+func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map[wire.BatchName]*wire.Batch, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	defer cancel()
+	found := map[wire.BatchName]*wire.Batch{}
+	for part := range slices.Chunk(names, wire.MaxBatchLookup) {
+		resp, err := c.open(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
+		if fault.CodeOf(err) == wire.CodeNotFound {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		var answer wire.Batches
+		if err := c.decode(ctx, resp, 4*maxAnswer, &answer); err != nil {
+			return nil, err
+		}
+		for _, name := range part {
+			found[name] = nil
+		}
+		for _, b := range answer.Batches {
+			found[wire.BatchName{Submitter: b.Submitter, ID: b.ID}] = &b
+		}
+	}
+	return found, nil
+}
+
 // CancelBatch cancels the waiting orders of a batch.
 func (c *Client) CancelBatch(ctx context.Context, submitter, id string) (wire.BatchCancelAnswer, error) {
 	return request[wire.BatchCancelAnswer](ctx, c, "POST", batchPath(submitter, id)+"/cancel", struct{}{})

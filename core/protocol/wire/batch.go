@@ -232,3 +232,21 @@ func (s *OrderSupport) SetLacking(feature string, machines []string) {
 	}
 	s.Without[feature] = machines
 }
+
+// PathBatchLookup returns those of the named batches that exist and that the caller may see (POST BatchLookup, answered with
+// Batches). An older plane answers 404.
+const PathBatchLookup = "/v1/batch-lookup"
+
+// MaxBatchLookup is the maximum number of names in a BatchLookup.
+const MaxBatchLookup = 4000
+
+// BatchLookup is the request for PathBatchLookup.
+type BatchLookup struct {
+	Batches []BatchName `json:"batches"`
+}
+
+// BatchName identifies a batch.
+type BatchName struct {
+	Submitter string `json:"submitter"`
+	ID        string `json:"id"`
+}
