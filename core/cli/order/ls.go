@@ -3,6 +3,7 @@ package order
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -25,6 +26,8 @@ type listOptions struct {
 	state                              string
 	machine, submitter, batch          string
 	machineSet, submitterSet, batchSet bool
+	limit                              int
+	limitSet                           bool
 	since                              time.Duration
 	failed, unresolved, watch          bool
 }
@@ -34,6 +37,9 @@ func listCommand() *command.Command {
 	return &command.Command{Name: "ls", Summary: "list orders, the latest first",
 		Help: `You see the orders that you submitted and those for your machines. An owner of the plane sees
 all orders. The plane keeps an order for 30 days after it has ended.
+
+A terminal shows the latest 50 orders, or all orders of a --batch. A pipe, --json and --jsonl get
+all orders. --limit chooses another number.
 
 STATE names in parentheses what an order waits for, or why it did not run. COMMAND names in
 parentheses an order that is no plain command, such as a release or an update.
@@ -55,6 +61,7 @@ it changes.`,
 			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").SetAnywhere(&opts.machineSet),
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
 			command.Duration(&opts.since, "since", 0, "only orders that were submitted within the last `D`"),
+			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
 			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags()...),
 		Run: opts.run}
 }
@@ -67,6 +74,8 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 		return f, fault.Usagef("--machine and selectors exclude each other")
 	case opts.submitterSet && wire.CheckName(f.Submitter) != nil:
 		return f, fault.Usagef("--submitter %q: %s", f.Submitter, wire.ErrName)
+	case opts.limit < 0:
+		return f, fault.Usagef("--limit must be at least 0")
 	case opts.watch && c.JSON:
 		return f, fault.Usagef("--watch and --json exclude each other").WithSteps(remedy.Fix("use --jsonl"))
 	}
@@ -123,7 +132,7 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 		}
 		filter.Unresolved = true
 	}
-	list := orderList{finder: finder, filter: filter}
+	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c), rereads: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {
 		list.teamRecords = ordering.OpenTeamRecords(c, finder)
 		defer list.teamRecords.Close()
@@ -131,23 +140,29 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
 		return err
 	}
-	switch {
-	case opts.watch:
+	if opts.watch {
 		return watchOrders(ctx, c, list.all)
-	case c.JSONLines:
-		return list.each(ctx, func(o wire.OrderRecord, _ int) error { return printOrder(c, o) })
 	}
-	orders, err := list.all(ctx)
-	switch {
-	case err != nil:
+	out := &listPrinter{call: c, now: time.Now()}
+	more, err := list.inParts(ctx, out.print)
+	if err != nil {
 		return err
-	case c.JSON:
-		return c.Print(wire.Orders{Schema: wire.SchemaOrders, Orders: orders})
-	case len(orders) == 0:
-		c.Notef("no orders")
-		return nil
 	}
-	return orderGrid(orders, time.Now()).Write(screen.Of(c))
+	if more && !opts.limitSet {
+		c.Notef("these are the latest %d orders; for more, add --limit N, or --limit 0 for all", list.limit)
+	}
+	return out.finish()
+}
+
+// terminalOrders is the default of --limit at a terminal.
+const terminalOrders = 50
+
+// limitFor returns how many orders the list has at most, or 0.
+func (opts *listOptions) limitFor(c *command.Call) int {
+	if opts.limitSet || opts.batchSet || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
+		return opts.limit
+	}
+	return terminalOrders
 }
 
 // orderList is the list that a command line asks for.
@@ -156,47 +171,67 @@ type orderList struct {
 	filter      wire.OrderFilter
 	machines    map[string]bool    // nil selects all
 	teamRecords *batch.TeamRecords // can be nil
+	limit       int                // 0 selects all
+	rereads     bool               // later parts or lists need the same team records
 }
 
-// recallEvery is the number of orders for which fleet asks the depot at once.
-const recallEvery = 200
+const (
+	// A part of a list ends after partOrders orders or partBytes bytes. fleet asks the depot once for each part.
+	partOrders = 500
+	partBytes  = 8 << 20
+	// forgetEvery is the number of orders after which a list frees the local records that it has read.
+	forgetEvery = 5000
+)
 
-// each calls visit() for each order of the list, like planeclient.Client.EachOrder.
-func (l orderList) each(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
-	if l.teamRecords == nil {
-		return l.eachOfPlane(ctx, visit)
-	}
-	var orders []wire.OrderRecord
-	var sizes []int
+var errLimitReached = errors.New("the list has reached its limit")
+
+// inParts calls visit() for each part of the list, with its approximate size in bytes. It reports whether the limit has left
+// orders out. Its memory does not depend on the length of the list.
+func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
+	var part []wire.OrderRecord
+	var count, memory int
 	flush := func() error {
-		l.teamRecords.Recall(ctx, orders)
-		for i, o := range orders {
-			if err := visit(o, sizes[i]); err != nil {
-				return err
-			}
+		if len(part) == 0 {
+			return nil
 		}
-		orders, sizes = orders[:0], sizes[:0]
-		return nil
+		l.teamRecords.Recall(ctx, part)
+		if !l.rereads {
+			l.teamRecords.Forget()
+		}
+		err := visit(part, memory)
+		part = part[:0]
+		memory = 0
+		return err
 	}
 	err := l.eachOfPlane(ctx, func(o wire.OrderRecord, size int) error {
-		orders, sizes = append(orders, o), append(sizes, size)
-		if len(orders) < recallEvery {
+		if l.limit > 0 && count == l.limit {
+			return errLimitReached
+		}
+		count++
+		part = append(part, o)
+		memory += size
+		if len(part) < partOrders && memory < partBytes {
 			return nil
 		}
 		return flush()
 	})
-	if err != nil {
-		return err
+	more = errors.Is(err, errLimitReached)
+	if err != nil && !more {
+		return false, err
 	}
-	return flush()
+	return more, flush()
 }
 
-// eachOfPlane is each without the team's records.
+// eachOfPlane calls visit() for each order of the list, without the limit and the team's records.
 func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
 	local := l.finder.Store.Records()
-	begun := false
+	read := 0
 	selected := func(o wire.OrderRecord, memory int) error {
-		begun = true
+		read++
+		if read%forgetEvery == 0 {
+			l.finder.Store.Forget()
+			local = l.finder.Store.Records()
+		}
 		if l.machines != nil && !l.machines[o.Machine] || l.filter.Failed && !o.Failed() {
 			return nil
 		}
@@ -207,7 +242,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 		return visit(o, memory)
 	}
 	err := l.finder.Results.EachOrder(ctx, l.filter, selected)
-	if err == nil || begun || fault.Of(err).Exit != fault.Usage {
+	if err == nil || read > 0 || fault.Of(err).Exit != fault.Usage {
 		return err
 	}
 	// A plane without batches refuses their filters. Its orders have the ID of their submission, and no retries.
@@ -222,19 +257,19 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
 	orders := []wire.OrderRecord{}
 	memory := 0
-	err := l.each(ctx, func(o wire.OrderRecord, size int) error {
-		orders = append(orders, o)
+	_, err := l.inParts(ctx, func(part []wire.OrderRecord, size int) error {
+		orders = append(orders, part...)
 		memory += size
 		if memory > maxOrderTable {
 			return fault.New(fault.Failure, wire.CodeTooLarge, "the list of orders is too long (limit %s)", printable.Size(maxOrderTable)).
-				WithSteps(remedy.Fix("select fewer orders, for example with --since 1d, or print them with --jsonl"))
+				WithSteps(remedy.Fix("watch fewer orders, for example with --limit 1000"))
 		}
 		return nil
 	})
 	return orders, err
 }
 
-// maxOrderTable limits the memory, in bytes, for the orders that are collected for a table or a JSON document. It is
+// maxOrderTable limits the memory, in bytes, for the orders that --watch compares. It is
 // enough for more than 100,000 typical orders.
 const maxOrderTable = 160 << 20
 

@@ -1,16 +1,14 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -20,10 +18,9 @@ import (
 )
 
 const (
-	// recallWithin is how long a command waits for the records of some orders.
-	recallWithin = 30 * time.Second
-	// recallAtOnce is the number of requests to the depot at the same time.
-	recallAtOnce = 16
+	// A command waits for records for recallWithin, plus recallPerBatch for each batch.
+	recallWithin   = 30 * time.Second
+	recallPerBatch = 100 * time.Millisecond
 	// maxLimitedRecords is how many bytes of records one command keeps of a key that is limited or removed.
 	maxLimitedRecords = 64 << 20
 )
@@ -35,9 +32,7 @@ type TeamRecords struct {
 	team     *teamdir.View
 	depot    *operator.Depot
 	records  map[string][]*teamRecord // by recordDir, the oldest first
-
-	keeping sync.Mutex
-	kept    map[string]int // bytes by signer; see maxLimitedRecords
+	kept     map[string]int           // bytes by signer; see maxLimitedRecords
 
 	locked bool // a record is sealed for a key that this computer lacks
 	failed bool // Recall has reported an error
@@ -74,52 +69,40 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 		_, read := m.records[dir]
 		return read
 	})
-	ctx, cancel := context.WithTimeout(ctx, recallWithin)
+	ctx, cancel := context.WithTimeout(ctx, recallWithin+time.Duration(len(dirs))*recallPerBatch)
 	defer cancel()
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(recallAtOnce)
-	records := make([][]*teamRecord, len(dirs))
-	refused := make([][]error, len(dirs))
-	for i, dir := range dirs {
-		group.Go(func() (err error) {
-			records[i], refused[i], err = m.readDir(ctx, dir)
-			return err
-		})
+	type listedRecord struct {
+		depot.ShelfItem
+		record *teamRecord
 	}
-	if err := group.Wait(); err != nil {
+	var found []listedRecord
+	err := depot.ReadMany(ctx, m.shelf(), dirs, func(item depot.ShelfItem, file []byte) {
+		if record, err := m.openRecord(file); err != nil {
+			m.noteRefused(err)
+		} else {
+			found = append(found, listedRecord{item, record})
+		}
+	})
+	if err != nil {
 		return operator.DepotFault(err)
 	}
-	for i, dir := range dirs {
-		m.records[dir] = records[i]
-		for _, err := range refused[i] {
-			m.noteRefused(err)
-		}
+	for _, dir := range dirs {
+		m.records[dir] = nil
+	}
+	slices.SortFunc(found, func(a, b listedRecord) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Name, b.Name)) })
+	for _, listed := range found {
+		dir := depot.ShelfDir(listed.Name)
+		m.records[dir] = append(m.records[dir], listed.record)
 	}
 	return nil
 }
 
-// readDir returns the valid records in a directory, the oldest first, and why it has refused the others.
-func (m *TeamRecords) readDir(ctx context.Context, dir string) (records []*teamRecord, refused []error, err error) {
-	items, err := m.shelf().List(ctx, dir)
-	if err != nil {
-		return nil, nil, err
+// Forget frees the memory of the records that were read.
+func (m *TeamRecords) Forget() {
+	if m != nil {
+		clear(m.records)
+		clear(m.kept)
 	}
-	slices.SortStableFunc(items, func(a, b depot.ShelfItem) int { return a.At.Compare(b.At) })
-	for _, item := range items {
-		file, err := m.shelf().Get(ctx, item.Name)
-		if errors.Is(err, depot.ErrMissing) {
-			continue
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		if teamRecord, err := m.openRecord(file); err != nil {
-			refused = append(refused, err)
-		} else {
-			records = append(records, teamRecord)
-		}
-	}
-	return records, refused, nil
 }
 
 func (m *TeamRecords) openRecord(file []byte) (*teamRecord, error) {
@@ -131,8 +114,6 @@ func (m *TeamRecords) openRecord(file []byte) (*teamRecord, error) {
 	if err != nil || isUnconfined(m.team, record.key) {
 		return record, err
 	}
-	m.keeping.Lock()
-	defer m.keeping.Unlock()
 	m.kept[record.key] += len(opened)
 	if m.kept[record.key] > maxLimitedRecords {
 		name, _ := m.signer(record)

@@ -39,6 +39,15 @@ func (s *Store) keepTickets(t *Tickets) error {
 	return s.dirs.Tickets.WriteJSON(t.Order+"."+rand.Text(), t)
 }
 
+// Forget frees the memory of the tickets and records that were read to verify results.
+func (s *Store) Forget() {
+	x := &s.tickets
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.files = nil
+	x.submitted = nil
+}
+
 // datedTicket is a ticket with the time of its submission.
 type datedTicket struct {
 	order.Ticket

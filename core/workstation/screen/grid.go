@@ -79,9 +79,9 @@ type Grid struct {
 	above []int
 }
 
-// follow makes t continue an already printed table, with the same column widths and no header. It does nothing
+// Follow makes t continue an already printed table, with the same column widths and no header. It does nothing
 // if `previous` is nil or has fewer columns than t.
-func (t *Grid) follow(previous *Grid) {
+func (t *Grid) Follow(previous *Grid) {
 	if previous != nil && len(previous.Head) >= len(t.Head) {
 		t.Head = previous.Head
 		t.above = previous.widths(anyWidth)

@@ -105,7 +105,7 @@ func (l *LongList[T]) flush() error {
 		return err
 	}
 	g := l.table(l.unprinted)
-	g.follow(l.printed)
+	g.Follow(l.printed)
 	clear(l.unprinted)
 	l.printed = g
 	l.unprinted = l.unprinted[:0]

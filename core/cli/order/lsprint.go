@@ -1,0 +1,76 @@
+package order
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/screen"
+)
+
+// listPrinter prints a list of orders part by part. After a failure, the JSON document lacks its end, so that no script takes
+// it for the whole list.
+type listPrinter struct {
+	call  *command.Call
+	now   time.Time
+	begun bool
+	table *screen.Grid // the last part that was printed
+}
+
+func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
+	isFirst := !p.begun
+	p.begun = true
+	switch {
+	case p.call.JSONLines:
+		return p.printLines(part)
+	case p.call.JSON:
+		return p.printElements(part, isFirst)
+	}
+	table := orderGrid(part, p.now)
+	table.Follow(p.table)
+	p.table = table
+	return table.Write(screen.Of(p.call))
+}
+
+func (p *listPrinter) printLines(part []wire.OrderRecord) error {
+	for _, o := range part {
+		if err := printOrder(p.call, o); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// documentEnd follows the last order of an indented wire.Orders.
+const documentEnd = "\n  ]\n}\n"
+
+// printElements prints the document of a part without its end. Only the first part keeps the document's beginning.
+func (p *listPrinter) printElements(part []wire.OrderRecord, isFirst bool) error {
+	var doc bytes.Buffer
+	if err := command.WriteJSON(&doc, wire.Orders{Schema: wire.SchemaOrders, Orders: part}, true); err != nil {
+		return err
+	}
+	head, elements, _ := bytes.Cut(doc.Bytes(), []byte("["))
+	before := ","
+	if isFirst {
+		before = string(head) + "["
+	}
+	_, err := fmt.Fprintf(p.call.Stdout.Raw(), "%s%s", before, bytes.TrimSuffix(elements, []byte(documentEnd)))
+	return err
+}
+
+func (p *listPrinter) finish() (err error) {
+	switch c := p.call; {
+	case c.JSONLines:
+	case c.JSON && p.begun:
+		_, err = io.WriteString(c.Stdout.Raw(), documentEnd)
+	case c.JSON:
+		err = c.Print(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}})
+	case !p.begun:
+		c.Notef("no orders")
+	}
+	return err
+}
