@@ -83,6 +83,7 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 	}
 	draft.Job = job
 	client.Batches.DryRun = selection.DryRun
+	client.SkipsCache = draft.AcceptGap
 	book, err := release.Open(ctx, client.Batches, draft.Name)
 	if err != nil {
 		return err

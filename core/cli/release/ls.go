@@ -58,9 +58,7 @@ each machine has reported.`,
 
 func runLs(ctx context.Context, c *command.Call, o opened) error {
 	list, err := o.book.Diagnose(ctx)
-	for _, r := range list {
-		o.book.NoteLeftOutOfRings(ctx, r.Name)
-	}
+	o.book.NoteLeftOutOfRings(ctx, list)
 	switch {
 	case err != nil:
 		return err

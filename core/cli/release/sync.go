@@ -93,7 +93,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			if err := checkWindow(opts.Window); err != nil {
 				return err
 			}
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runSync(ctx, c, o, opts) })
+			return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return runSync(ctx, c, client, opts) })
 		},
 	}
 }
@@ -118,14 +118,19 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	return nil
 }
 
-func runSync(ctx context.Context, c *command.Call, o opened, opts *syncOptions) error {
-	o.client.Batches.DryRun = opts.dryRun
+func runSync(ctx context.Context, c *command.Call, client *ordering.Client, opts *syncOptions) error {
+	client.DryRun = opts.dryRun
+	client.SkipsCache = opts.AcceptGap
+	book, err := release.Open(ctx, client.Batches, c.Args...)
+	if err != nil {
+		return err
+	}
 	var plans []syncPlan
 	opts.Show = func(plan *release.Plan) {
 		releasing.ShowSync(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}
-	steps, err := o.book.Sync(ctx, opts.Sync)
+	steps, err := book.Sync(ctx, opts.Sync)
 	if err != nil && len(steps) == 0 {
 		return err
 	}

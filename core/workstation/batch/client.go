@@ -44,6 +44,8 @@ type Client struct {
 	Urgent bool
 	// DryRun is set by a command that only plans. Prepare then removes nothing.
 	DryRun bool
+	// SkipsCache is set by a command that must see the documents of releases as the depot has them.
+	SkipsCache bool
 	// AssumedLabels replaces the signed labels of the machines with these IDs, in a dry run of fleet label.
 	AssumedLabels map[string]map[string]string
 

@@ -161,8 +161,9 @@ func (r *Release) before(from *Revision, machines []*machine) (*Revision, error)
 			)
 	}
 	concerns := func(v *Revision) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.selects) }
+	rollbacks := slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool { return v.TakesBack == 0 })
 	earlier := slices.DeleteFunc(r.history(), func(v *Revision) bool {
-		takenBack := find(r.revisions, func(later *Revision) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
+		takenBack := find(rollbacks, func(later *Revision) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
 		return !v.hidesEarlier() || v.Mark().Number >= from.Mark().Number || !concerns(v) || takenBack || inForce && v.Version == from.Version
 	})
 	if isHeld := func(v *Revision) bool { return v.held != nil }; isHeld(from) { // also skip the earlier versions of a removed key

@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Book is what the depot and the plane say about a team's releases, at the start of one command. Its methods let a
@@ -44,7 +43,18 @@ func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, er
 			return nil, fault.Usagef("%q: %w", name, err)
 		}
 	}
-	s := newShelf(client)
+	return openOn(ctx, newShelf(client), names)
+}
+
+// reopen reads one release again. It asks the plane and lists the depot as Open does, but has the documents in memory.
+func (b *Book) reopen(ctx context.Context, name string) (*Book, error) {
+	s := newShelf(b.client)
+	s.cached = b.shelf.cached
+	return openOn(ctx, s, []string{name})
+}
+
+func openOn(ctx context.Context, s *shelf, names []string) (*Book, error) {
+	client := s.client
 	releases, err := readReleases(ctx, client, s, names)
 	if err != nil {
 		return nil, err
@@ -58,15 +68,11 @@ func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
 	if checkSetUp(client) != nil {
 		return nil, nil
 	}
-	items, err := newShelf(client).store.List(ctx, shelfPrefix)
-	if len(items) > 0 {
-		return Open(ctx, client)
-	}
-	if known, _, _ := readNumbers(client); len(known) == 0 { // without known releases, ignore a depot that is down or too old
-		return nil, nil
-	}
-	if err != nil {
-		return nil, operator.DepotFault(err)
+	if known, _, _ := readNumbers(client); len(known) == 0 {
+		items, _ := newShelf(client).store.List(ctx, shelfPrefix) // without known releases, ignore a depot that is down or too old
+		if len(items) == 0 {
+			return nil, nil
+		}
 	}
 	return Open(ctx, client)
 }

@@ -82,7 +82,7 @@
 //
 // # Parts
 //
-// A command goes through three steps. Open reads, opens and judges everything but the entries (read.go). The methods of
+// A command goes through three steps. Open reads, opens and judges everything but the entries (read.go, cache.go, readevidence.go). The methods of
 // Release then decide, from that data alone: whether a version is good (verdict.go), what a key may do (rights.go), and
 // which machine gets which version (syncplan.go, repeat.go, retry.go, promote.go, back.go, leave.go). Their result is a
 // delivery. The sender checks its orders, and returns a Plan that accounts for each machine (plan.go). A dry run ends

@@ -228,9 +228,16 @@ func openDocument[T document](team teamlist.Digest, o object, file teamlist.File
 	if len(file) > depot.MaxObject {
 		return s, errMalformed
 	}
-	if s.signer, err = file.Signer(); err != nil {
+	signer, err := file.Signer()
+	if err != nil {
 		return s, err
 	}
+	return parseDocument[T](team, o, file, signer)
+}
+
+// parseDocument is openDocument for a file whose signature is verified.
+func parseDocument[T document](team teamlist.Digest, o object, file teamlist.File, signer string) (signedDoc[T], error) {
+	s := signedDoc[T]{signer: signer}
 	want := header{kindPrefix + o.kind, team, o.release, o.number}
 	if json.Unmarshal(file.Text(), &s.doc) != nil || s.doc.head() != want || want.objectOf(file, s.signer) != o {
 		return s, errMalformed

@@ -169,11 +169,16 @@ func (q inquiry) endHidden() bool {
 	if !q.batchForgotten() || q.jobReportsEnd() {
 		return false // the batch or the job's verdict shows what has happened
 	}
-	lastVerdict := later(q.v.verdict.signedAt(), q.v.claim.signedAt())
-	return slices.ContainsFunc(q.r.revisions, func(other *Revision) bool {
-		isLater := other.Number > lastVerdict.UnixMilli()
-		return isLater && slices.Contains(other.Ended, q.v.Number) && q.mayReportEnd(other.signer)
-	})
+	lastVerdict := later(q.v.verdict.signedAt(), q.v.claim.signedAt()).UnixMilli()
+	for _, other := range q.r.revisions {
+		if other.Number <= lastVerdict {
+			break
+		}
+		if len(other.Ended) > 0 && slices.Contains(other.Ended, q.v.Number) && q.mayReportEnd(other.signer) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayReportEnd reports whether a key's list of ended versions counts. A job speaks only for its own versions.
@@ -184,19 +189,24 @@ func (q inquiry) mayReportEnd(signer string) bool {
 
 func (q inquiry) seemsProved() bool {
 	v := q.v
-	namedAsGood := slices.ContainsFunc(q.r.revisions, func(other *Revision) bool { return other.LastGood == v.Number })
-	installations := len(keep(q.r.machines, func(m *machine) bool { return m.has(v.Release).Number == v.Mark().Number }))
+	namesAsGood := func(other *Revision) bool { return other.LastGood == v.Number }
 	switch {
 	case q.memberHasEnded(): // the version is being retried, and needs new proof anyway
 		return false
-	case v.verdict.says(Good), v.claim.says(Good), namedAsGood:
+	case v.verdict.says(Good), v.claim.says(Good), slices.ContainsFunc(q.r.revisions, namesAsGood):
 		return true
 	case q.batchForgotten():
-		return installations > 0
+		return q.installations() > 0
 	case v.Promotes != 0: // the pilots have the version without this promotion
 		return false
 	}
 	// A retry hides the earlier results. A member or a job records them first, but a person with only a token cannot.
 	unrecordedRetry := q.round() > 0 && v.claim == nil
-	return unrecordedRetry && !q.success && installations >= v.proofsNeeded()
+	return unrecordedRetry && !q.success && q.installations() >= v.proofsNeeded()
+}
+
+// installations counts the machines that have the version.
+func (q inquiry) installations() int {
+	mark := q.v.Mark()
+	return len(keep(q.r.machines, func(m *machine) bool { return m.has(mark.Name).Number == mark.Number }))
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/operator"
@@ -16,6 +18,11 @@ const maxLeftOut = 100_000
 // NoteLeftOut warns about machines that match a selection at the plane, but not by the team's signed names and labels. It
 // ignores errors.
 func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection) {
+	b.warnLeftOut(name, b.findLeftOut(ctx, name, s))
+}
+
+// findLeftOut is safe for concurrent use.
+func (b *Book) findLeftOut(ctx context.Context, name string, s Selection) []string {
 	machines := b.Release(name).machines
 	chosen, _ := s.choose(machines)
 	explained := map[string]bool{}
@@ -35,14 +42,40 @@ func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection) {
 		}
 		return nil
 	})
+	return names
+}
+
+func (b *Book) warnLeftOut(name string, names []string) {
 	if len(names) > 0 {
 		b.client.Progress.Notef("fleet: %s leaves out %s, whose labels or names the team has not signed; %s, and then see fleet team status", name, view.Names(names), operator.PullHint)
 	}
 }
 
-// NoteLeftOutOfRings is NoteLeftOut for the versions that machines should have, or for the latest one if none is good.
-func (b *Book) NoteLeftOutOfRings(ctx context.Context, name string) {
-	r := b.Release(name)
+// NoteLeftOutOfRings is NoteLeftOut for the rings of the listed releases. It asks the plane about them at the same time.
+func (b *Book) NoteLeftOutOfRings(ctx context.Context, list []Summary) {
+	var questions errgroup.Group
+	questions.SetLimit(questionsAtOnce)
+	leftOut := make([][][]string, len(list)) // by release and ring
+	for i, sum := range list {
+		rings := b.Release(sum.Name).ringSelections()
+		leftOut[i] = make([][]string, len(rings))
+		for j, ring := range rings {
+			questions.Go(func() error {
+				leftOut[i][j] = b.findLeftOut(ctx, sum.Name, ring)
+				return nil
+			})
+		}
+	}
+	questions.Wait()
+	for i, sum := range list {
+		for _, names := range leftOut[i] {
+			b.warnLeftOut(sum.Name, names)
+		}
+	}
+}
+
+// ringSelections returns the selections of the versions that machines should have, or of the latest one if none is good.
+func (r *Release) ringSelections() []Selection {
 	versions := r.inForce()
 	if len(versions) == 0 && r.exists() {
 		versions = []*Revision{r.latest()}
@@ -54,11 +87,9 @@ func (b *Book) NoteLeftOutOfRings(ctx context.Context, name string) {
 		}
 	}
 	if len(parts) == 0 {
-		return
+		return nil
 	}
-	for _, part := range anyOf(parts).parts() {
-		b.NoteLeftOut(ctx, name, part)
-	}
+	return anyOf(parts).parts()
 }
 
 // isRetired reports whether a machine belongs to no release. An expired admission will bring no machine.

@@ -3,14 +3,10 @@ package release
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
-	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
@@ -35,7 +31,7 @@ func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []s
 	if err != nil {
 		return nil, err
 	}
-	objects, err := s.list(ctx)
+	objects, err := s.list(ctx, names...)
 	if err != nil {
 		return nil, err
 	}
@@ -50,11 +46,17 @@ func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []s
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		r := &Release{Name: name, machines: machines, rights: keys, rings: client.Plane.Team().Mode().IsUpgraded(), planeHasRings: report.Rings}
 		r.addObjects(objects)
-		if err := readVersions(ctx, client, s, r); err != nil {
-			return nil, err
-		}
-		r.gaps = r.findGaps(seen, report)
 		releases = append(releases, r)
+	}
+	if err := s.fetch(ctx, releases); err != nil {
+		return nil, err
+	}
+	for _, r := range releases {
+		s.openVersions(r)
+		r.gaps = r.findGaps(seen, report)
+	}
+	if err := judgeReleases(ctx, client, releases); err != nil {
+		return nil, err
 	}
 	slices.SortStableFunc(releases, func(x, y *Release) int { return cmp.Compare(x.first(), y.first()) })
 	return releases, nil
@@ -104,20 +106,11 @@ func readMachines(p *operator.Plane, report wire.ReleaseReport) (machines []*mac
 	return slices.CompactFunc(machines, func(x, y *machine) bool { return x.ID == y.ID }), nil
 }
 
-// readVersions reads, opens and judges the versions of a release.
-func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Release) error {
-	versions, err := readDocuments[versionDoc](ctx, s, r.objectsOf(kindVersion, 0))
-	if err != nil {
-		return err
-	}
-	verdicts, err := readDocuments[verdictDoc](ctx, s, r.objectsOf(kindVerdict, 0))
-	if err != nil {
-		return err
-	}
-	indexes, err := readDocuments[indexDoc](ctx, s, r.objectsOf(kindIndex, 0))
-	if err != nil {
-		return err
-	}
+// openVersions gives a release the documents that fetch has read, and decrypts their bodies.
+func (s *shelf) openVersions(r *Release) {
+	versions := cachedDocuments[versionDoc](s, r.objectsOf(kindVersion, 0))
+	verdicts := cachedDocuments[verdictDoc](s, r.objectsOf(kindVerdict, 0))
+	indexes := cachedDocuments[indexDoc](s, r.objectsOf(kindIndex, 0))
 	for _, index := range indexes {
 		r.indexes = append(r.indexes, index.doc)
 	}
@@ -136,104 +129,4 @@ func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Releas
 			r.setBody(v, opened)
 		}
 	}
-	return judgeVersions(ctx, client, r)
-}
-
-// judgeVersions sets the state of each revision. It asks the plane about the last two good versions of each ring, and believes
-// the verdicts on earlier versions.
-func judgeVersions(ctx context.Context, client *batch.Client, r *Release) error {
-	goodInRing := map[string]int{}
-	for _, v := range r.revisions {
-		found := evidence{claimed: verifyClaim(ctx, client, v)}
-		v.judgement = r.judge(v, found)
-		isOld := v.Rings && goodInRing[r.ringKey(v)] >= 2 && v.state != Undecided && v.state != Unproven
-		if v.hasBatch() && !isOld {
-			if err := readEvidence(ctx, client, r, v, &found); err != nil {
-				return err
-			}
-			v.judgement = r.judge(v, found)
-		}
-		if v.state == Good {
-			goodInRing[r.ringKey(v)]++
-		}
-	}
-	r.judgePromotions()
-	return nil
-}
-
-// verifyClaim returns the results in a job's verdict that machines of the team have signed for this version.
-func verifyClaim(ctx context.Context, client *batch.Client, v *Revision) (verified results) {
-	if v.claim == nil {
-		return nil
-	}
-	doc := v.claim.doc
-	proving := v.provingOrders(doc.Round)
-	for _, result := range doc.Results[:min(len(doc.Results), maxResults)] {
-		if slices.Contains(proving, result.Order) && isSignedByTeam(ctx, client, result) {
-			verified.add(result)
-		}
-	}
-	return verified
-}
-
-var errEnough = errors.New("enough rows are read")
-
-// spareProofs is how many successes a verdict keeps beyond those that it needs, because machines can be deleted.
-const spareProofs = 3
-
-// readEvidence asks the plane about a version's batch. It reads the orders only if the state is still open, and stops when
-// it has enough results.
-func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Revision, found *evidence) error {
-	live, err := client.Client.Batch(ctx, v.Submitter, v.batchID())
-	if err != nil && fault.Of(err).Exit == fault.NotFound {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	found.batch = &live
-	if state := r.judge(v, *found).state; state != Unproven && state != Undecided || live.Counts.Succeeded+live.Counts.Failed == 0 {
-		return nil
-	}
-	proving := v.provingOrders(live.Round)
-	err = client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		found.failure = found.failure || o.Failed() && !standing.HasExpired(&o)
-		if !slices.Contains(proving, o.ID) {
-			return nil
-		}
-		found.orders++
-		found.success = found.success || o.Succeeded()
-		hasProofs := found.signed.successes() >= v.proofsNeeded()+spareProofs
-		if hasProofs && live.State != wire.BatchFailed {
-			return errEnough
-		}
-		isNews := o.Succeeded() && o.Settled() && !hasProofs || o.Failed() && found.signed.failures() < max(v.maxFailed(), 1)
-		if !isNews || o.Exit == nil {
-			return nil
-		}
-		if result := (signedResult{o.Machine, o.ID, *o.Exit, o.Proof}); isSignedByTeam(ctx, client, result) {
-			found.signed.add(result)
-		}
-		return nil
-	})
-	if errors.Is(err, errEnough) {
-		return nil
-	}
-	return err
-}
-
-// isSignedByTeam reports whether a machine of the team has signed a result. Without a recorded key, a result proves nothing.
-func isSignedByTeam(ctx context.Context, client *batch.Client, result signedResult) bool {
-	p := client.Plane
-	if !wire.IsMachineID(result.Machine) {
-		return false
-	}
-	if entry, _ := p.Entries().Get(result.Machine); entry.ID == "" {
-		return false
-	}
-	key, err := p.Machines().Key(result.Machine)
-	if err == nil && key == "" && client.OpenAdmitted(ctx, result.Machine) == nil { // it has joined after it got the order
-		key, err = p.Machines().Key(result.Machine)
-	}
-	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)
 }

@@ -69,15 +69,16 @@ func (v *Revision) isRecordedByJob() bool {
 	return v.claim.says(v.state) && len(v.claim.doc.Results) > 0
 }
 
-// worthRecording returns the revisions whose state should have a verdict. It skips a job's old good builds, because each
-// verdict can cost a member a touch of a security key.
+// worthRecording returns the revisions whose state should have a verdict. It skips a job's old good builds, and its
+// failed builds whose documents are due to go, because each verdict can cost a member a touch of a security key.
 func (r *Release) worthRecording() []*Revision {
 	if !r.rings {
 		return r.needed(fewestGood)
 	}
 	inUse := r.inUse()
 	return slices.DeleteFunc(r.history(), func(v *Revision) bool {
-		return isGood(v) && v.isRecordedByJob() && !slices.Contains(inUse, v)
+		isOld := len(r.revisions) > keptRevisions && v.Number <= r.revisions[keptRevisions].Number
+		return (isGood(v) || isOld) && v.isRecordedByJob() && !slices.Contains(inUse, v)
 	})
 }
 

@@ -148,7 +148,11 @@ func (r *Release) first() int64 {
 }
 
 func (r *Release) revision(number int64) *Revision {
-	return find(r.revisions, func(v *Revision) bool { return v.Number == number })
+	i, found := slices.BinarySearchFunc(r.revisions, number, func(v *Revision, number int64) int { return cmp.Compare(number, v.Number) })
+	if !found {
+		return nil
+	}
+	return r.revisions[i]
 }
 
 // objectsOf returns the objects with this kind and number. The number 0 matches all.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
-	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -23,63 +22,67 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// readsAtOnce limits the requests to the depot.
-const readsAtOnce = 8
-
 // shelf reads and writes the documents of a team's releases.
 type shelf struct {
 	store  depot.Shelf
 	team   *teamdir.View
 	client *batch.Client
 
+	listing map[string]depot.ShelfItem // from the last call of list
+	cached  map[string]documentCache   // by release
+
 	noKeyWarning sync.Once
 }
 
 func newShelf(client *batch.Client) *shelf {
 	team := client.Plane.Team()
-	return &shelf{store: client.Depot.Shelf(string(team.Chain.Identity)), team: team, client: client}
+	return &shelf{store: client.Depot.Shelf(string(team.Chain.Identity)), team: team, client: client, cached: map[string]documentCache{}}
 }
 
-// list returns the objects whose names it understands.
-func (s *shelf) list(ctx context.Context) (objects []object, _ error) {
-	items, err := s.store.List(ctx, shelfPrefix)
+// list returns the objects whose names it understands. If one release is named, it lists only that release.
+func (s *shelf) list(ctx context.Context, releases ...string) (objects []object, _ error) {
+	prefix := shelfPrefix
+	if len(releases) == 1 {
+		prefix += releases[0] + "/"
+	}
+	items, err := s.store.List(ctx, prefix)
+	s.listing = map[string]depot.ShelfItem{}
 	for _, item := range items {
 		if o, valid := parseObject(item.Name); valid {
 			objects = append(objects, o)
+			s.listing[o.name] = item
 		}
 	}
 	return objects, operator.DepotFault(err)
 }
 
-// readDocuments reads and verifies objects. It skips objects that were just removed, and warns about invalid objects.
-func readDocuments[T document](ctx context.Context, s *shelf, objects []object) ([]signedDoc[T], error) {
-	docs := make([]signedDoc[T], len(objects))
-	invalid := make([]error, len(objects))
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(readsAtOnce)
-	for i, o := range objects {
-		group.Go(func() error {
-			file, err := s.store.Get(ctx, o.name)
-			if errors.Is(err, depot.ErrMissing) {
-				return nil
-			}
-			if err != nil {
-				return operator.DepotFault(err)
-			}
-			doc, err := openDocument[T](s.team.Chain.Identity, o, file)
-			if invalid[i] = err; err == nil {
-				docs[i] = doc
-			}
-			return nil
-		})
-	}
-	err := group.Wait()
-	for i, why := range invalid {
-		if why != nil {
-			s.client.Progress.Notef("fleet: ignoring %s in the depot: %s", objects[i].name, why)
+// readDocuments reads and verifies objects, without the cache. It skips objects that were just removed, and warns about invalid objects.
+func readDocuments[T document](ctx context.Context, s *shelf, objects []object) (docs []signedDoc[T], _ error) {
+	opened := map[object]signedDoc[T]{}
+	err := s.download(ctx, objects, func(o object, file teamlist.File) error {
+		doc, err := openDocument[T](s.team.Chain.Identity, o, file)
+		if err == nil {
+			opened[o] = doc
+		}
+		return err
+	})
+	for _, o := range objects {
+		if doc, valid := opened[o]; valid {
+			docs = append(docs, doc)
 		}
 	}
-	return slices.DeleteFunc(docs, func(d signedDoc[T]) bool { return d.signer == "" }), err
+	return docs, err
+}
+
+func (s *shelf) noteInvalid(o object, why error) {
+	s.client.Progress.Notef("fleet: ignoring %s in the depot: %s", o.name, why)
+}
+
+func namesOfObjects(objects []object) (names []string) {
+	for _, o := range objects {
+		names = append(names, o.name)
+	}
+	return names
 }
 
 func (s *shelf) header(kind, release string, number int64) header {
@@ -121,21 +124,29 @@ func (s *shelf) writeText(ctx context.Context, r *Release, h header, text []byte
 		return operator.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
 	}
 	r.objects = append(r.objects, o)
+	if cache := s.cached[r.Name]; cache != nil && o.isCacheable() {
+		cache[o.name] = cachedDocument{File: file, Signer: own.Fingerprint}
+	}
 	return nil
 }
 
 // remove deletes objects from the shelf, in the given sequence.
 func (s *shelf) remove(ctx context.Context, r *Release, objects []object) error {
-	for _, o := range objects {
-		room, err := s.room(ctx)
-		if err == nil {
-			err = s.store.Delete(ctx, room, o.name)
-		}
-		if err != nil {
-			return operator.DepotFault(err)
-		}
-		r.objects = slices.DeleteFunc(r.objects, func(other object) bool { return other == o })
+	if len(objects) == 0 {
+		return nil
 	}
+	room, err := s.room(ctx)
+	if err != nil {
+		return err
+	}
+	if err := depot.DeleteMany(ctx, s.store, room, namesOfObjects(objects)); err != nil {
+		return operator.DepotFault(err)
+	}
+	removed := map[object]bool{}
+	for _, o := range objects {
+		removed[o] = true
+	}
+	r.objects = slices.DeleteFunc(r.objects, func(o object) bool { return removed[o] })
 	return nil
 }
 

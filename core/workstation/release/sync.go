@@ -21,6 +21,7 @@ type Sync struct {
 	WithEach  bool
 	AcceptGap bool            // first accept the loss of the revisions that the depot lacks; the Book must have one release
 	Only      map[string]bool // the IDs of the machines; nil for all
+	Prunes    bool            // remove old documents in spite of Only
 	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
 	Again  *Selection
 	Window batch.Window // only its Daily counts, and only with Again

@@ -51,6 +51,9 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) ([]Step, erro
 	case hasMachines: // a new machine often replaces one whose result has proved the version
 		err = b.shelf.writeVerdicts(ctx, r)
 	}
+	if opts.Prunes && err == nil {
+		b.shelf.pruneIfDue(ctx, r)
+	}
 	return steps, err
 }
 

@@ -33,7 +33,7 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 	if b.Release(mark.Name).revision(sent.revision) == nil {
 		return c, nil
 	}
-	fresh, err := Open(ctx, b.client, mark.Name)
+	fresh, err := b.reopen(ctx, mark.Name)
 	if err != nil {
 		return c, err
 	}
@@ -95,6 +95,20 @@ func (s *shelf) removeUnneeded(ctx context.Context, r *Release, good int) error 
 		unneeded = slices.DeleteFunc(unneeded, func(o object) bool { return !r.isWrittenBy(o, own.Fingerprint) })
 	}
 	return s.remove(ctx, r, append(unneeded, oldIndexes...))
+}
+
+// pruneIfDue removes old documents for a member's command that has another purpose, so a failure is only a detail.
+func (s *shelf) pruneIfDue(ctx context.Context, r *Release) {
+	if !r.rings || !r.isComplete() || len(r.revisions) < keptRevisions+revisionsPerIndex {
+		return
+	}
+	err := s.writeVerdicts(ctx, r)
+	if err == nil {
+		err = s.removeUnneeded(ctx, r, mostGood)
+	}
+	if err != nil {
+		s.client.Progress.Verbosef("cannot remove the old documents of %s: %v", r.Name, err)
+	}
 }
 
 // writeIndex records which revisions stay. It returns the earlier indexes, which the caller can remove.
@@ -201,17 +215,17 @@ func (r *Release) neededRevisions(withFiles []*Revision) (revisions []*Revision)
 // and entries, and those in "revisions" keep their documents.
 func (r *Release) unneeded(withFiles, revisions []*Revision) []object {
 	sets := r.neededSets(withFiles)
+	keepsDocument := usedBy(revisions)
+	keepsFiles := usedBy(withFiles)
+	hasRevision := usedBy(r.revisions)
 	var documents, parts []object
 	for _, o := range r.objects {
-		usedBy := func(versions []*Revision) bool {
-			return find(versions, func(v *Revision) bool { return v.uses(o) }) != nil
-		}
 		stays := true
 		switch o.kind {
 		case kindVersion, kindVerdict:
-			stays = usedBy(revisions)
+			stays = keepsDocument(o)
 		case kindFiles:
-			stays = usedBy(withFiles)
+			stays = keepsFiles(o)
 		case kindEntries, kindCopies:
 			stays = sets[o.number]
 		case kindIndex:
@@ -219,7 +233,7 @@ func (r *Release) unneeded(withFiles, revisions []*Revision) []object {
 		}
 		abandoned := o.kind != kindVersion && r.rights.now.Sub(time.UnixMilli(o.number)) > unfinishedFor && !r.hasUnknownKey(o.number)
 		switch {
-		case stays, !usedBy(r.revisions) && !abandoned:
+		case stays, !hasRevision(o) && !abandoned:
 		case o.kind == kindVersion:
 			documents = append(documents, o)
 		default:
@@ -227,6 +241,19 @@ func (r *Release) unneeded(withFiles, revisions []*Revision) []object {
 		}
 	}
 	return append(documents, parts...)
+}
+
+// usedBy returns a function that reports whether one of the versions uses an object.
+func usedBy(versions []*Revision) func(object) bool {
+	byNumber := map[int64][]*Revision{}
+	for _, v := range versions {
+		for _, number := range []int64{v.Number, v.Files, v.Entries} {
+			byNumber[number] = append(byNumber[number], v)
+		}
+	}
+	return func(o object) bool {
+		return slices.ContainsFunc(byNumber[o.number], func(v *Revision) bool { return v.uses(o) })
+	}
 }
 
 // checkFiles returns an error unless the depot still has the files and entries of a version whose body is open.

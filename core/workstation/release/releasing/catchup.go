@@ -104,7 +104,7 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Relabel: o.Assumed}
+	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Assumed}
 	if o.ShowsPlan {
 		opts.Show = func(plan *release.Plan) { ShowSync(c, plan, dryRun) }
 	}

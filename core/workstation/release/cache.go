@@ -1,0 +1,148 @@
+package release
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// No document changes, so a computer downloads and verifies each version, verdict and index once.
+//
+// The cache never adds a document: a copy counts only while the depot lists that name with the same size and time. Invariant 4
+// therefore holds as without a cache. Rights are checked by each command, and sealed parts stay sealed. A copy can hide that the
+// depot's disk has damaged a listed document, so --accept-gap empties the cache, and so does each new index.
+
+// cacheDir has, in the team's state, one file with a documentCache for each release.
+const cacheDir = "release-documents"
+
+// documentCache has the documents of one release by their names.
+type documentCache map[string]cachedDocument
+
+// cachedDocument is a document whose signature is verified.
+type cachedDocument struct {
+	File   []byte    `json:"file"`
+	Signer string    `json:"signer"`
+	At     time.Time `json:"at"` // as in the listing; zero if this command has written the document
+}
+
+// standsFor reports whether the copy is intact, and is the object that the depot lists.
+func (d cachedDocument) standsFor(o object, listed depot.ShelfItem) bool {
+	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.At))
+	return isListed && header{Kind: o.kind, Release: o.release, Number: o.number}.objectOf(d.File, d.Signer) == o
+}
+
+func (o object) isCacheable() bool {
+	return o.kind == kindVersion || o.kind == kindVerdict || o.kind == kindIndex
+}
+
+// match returns the copies that count, and the objects that must be downloaded.
+func (c documentCache) match(objects []object, listing map[string]depot.ShelfItem) (valid documentCache, lacking []object) {
+	for _, o := range objects {
+		if _, known := c[o.name]; o.kind == kindIndex && !known {
+			c = nil
+		}
+	}
+	valid = documentCache{}
+	for _, o := range objects {
+		if d, known := c[o.name]; known && d.standsFor(o, listing[o.name]) {
+			d.At = listing[o.name].At
+			valid[o.name] = d
+		} else if o.isCacheable() {
+			lacking = append(lacking, o)
+		}
+	}
+	return valid, lacking
+}
+
+// fetch makes s.cached hold the listed documents of the releases, with at most one request.
+func (s *shelf) fetch(ctx context.Context, releases []*Release) error {
+	var lacking []object
+	for _, r := range releases {
+		before := s.loadCache(r.Name)
+		valid, rest := before.match(r.objects, s.listing)
+		s.cached[r.Name] = valid
+		lacking = append(lacking, rest...)
+		if len(rest) > 0 || len(valid) < len(before) {
+			defer s.saveCache(r.Name) // also after a failure, so that the next command continues
+		}
+	}
+	return s.download(ctx, lacking, func(o object, file teamlist.File) error {
+		signer, err := file.Signer()
+		if err == nil {
+			s.cached[o.release][o.name] = cachedDocument{file, signer, s.listing[o.name].At}
+		}
+		return err
+	})
+}
+
+// download calls accept() for each object that still exists, and warns about those that accept() refuses.
+func (s *shelf) download(ctx context.Context, objects []object, accept func(object, teamlist.File) error) error {
+	err := depot.ReadMany(ctx, s.store, namesOfObjects(objects), func(item depot.ShelfItem, file []byte) {
+		o, _ := parseObject(item.Name) // it is one of the objects
+		if err := accept(o, file); err != nil {
+			s.noteInvalid(o, err)
+		}
+	})
+	return operator.DepotFault(err)
+}
+
+// cachedDocuments parses objects that fetch has read.
+func cachedDocuments[T document](s *shelf, objects []object) (docs []signedDoc[T]) {
+	for _, o := range objects {
+		cached, exists := s.cached[o.release][o.name]
+		if !exists {
+			continue
+		}
+		if doc, err := parseDocument[T](s.team.Chain.Identity, o, cached.File, cached.Signer); err != nil {
+			s.noteInvalid(o, err)
+		} else {
+			docs = append(docs, doc)
+		}
+	}
+	return docs
+}
+
+func cachePath(client *batch.Client, release string) (string, error) {
+	state, err := client.Dirs.TeamState(client.Plane.Team().List.Team)
+	return filepath.Join(state, cacheDir, release+".json"), err
+}
+
+// loadCache returns nil if the cache is missing or damaged.
+func (s *shelf) loadCache(release string) documentCache {
+	cache, loaded := s.cached[release]
+	if loaded || s.client.SkipsCache {
+		return cache
+	}
+	path, err := cachePath(s.client, release)
+	if err != nil {
+		return nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil || json.Unmarshal(text, &cache) != nil {
+		return nil
+	}
+	return cache
+}
+
+// saveCache needs no lock, because the file of any command is valid.
+func (s *shelf) saveCache(release string) {
+	path, err := cachePath(s.client, release)
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(path), 0o700)
+	}
+	if err == nil {
+		text, _ := json.Marshal(s.cached[release]) // after a failure, the empty file counts as damaged
+		err = durable.WriteFile(path, text, 0o600)
+	}
+	if err != nil {
+		s.client.Progress.Verbosef("cannot cache the documents of %s: %v", release, err)
+	}
+}
