@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
@@ -32,6 +34,8 @@ type survey struct {
 	call   *command.Call
 	plane  *operator.Plane
 	client *planeclient.Client
+
+	lacksUsage bool // the built-in depot has not said how full it is
 }
 
 func (s *survey) session() team.Session { return factory.TeamSession(s.call, s.plane, "") }
@@ -52,22 +56,42 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	if err != nil {
 		return err
 	}
+	// The parts set different facts, so they can run at the same time.
+	var parts errgroup.Group
+	for _, read := range []func(context.Context){s.readReleases, s.readDepot, s.readSecrets} {
+		parts.Go(func() error {
+			readOptional(ctx, read)
+			return nil
+		})
+	}
+	parts.Go(func() error { return s.readCaller(ctx) })
+	parts.Go(func() error { return s.readTeam(ctx) })
+	if err := parts.Wait(); err != nil {
+		return err
+	}
+	if s.lacksUsage {
+		s.noteUnread("how full the depot is")
+	}
+	readOptional(ctx, s.readImages)
+	readOptional(ctx, s.readMachines) // it needs the facts about the team and the images
+	s.Now = time.Now()
+	return ctx.Err()
+}
+
+func readOptional(ctx context.Context, read func(context.Context)) {
+	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	defer cancel()
+	read(ctx)
+}
+
+func (s *survey) readCaller(ctx context.Context) error {
 	me, err := s.client.Whoami(ctx)
 	if err != nil {
 		return err
 	}
 	s.ClockErr = s.client.WrongClock(ctx)
 	s.Caller = advice.NewCaller(me, s.plane.Team())
-	if err := s.readTeam(ctx); err != nil {
-		return err
-	}
-	for _, read := range []func(context.Context){s.readImages, s.readMachines, s.readSecrets, s.readDepot, s.readReleases} {
-		within, cancel := context.WithTimeout(ctx, partWithin)
-		read(within)
-		cancel()
-	}
-	s.Now = time.Now()
-	return ctx.Err()
+	return nil
 }
 
 func (s *survey) askPlane(ctx context.Context) (err error) {
@@ -186,9 +210,7 @@ func (s *survey) readDepot(ctx context.Context) {
 	meetings, _ := factory.Of(s.call).MeetingDepot()
 	s.CanMeet = meetings != nil
 	s.Usage = factory.Of(s.call).DepotUsage(ctx)
-	if s.HasDepot && place.Bucket == "" && s.Usage == nil {
-		s.noteUnread("how full the depot is")
-	}
+	s.lacksUsage = s.HasDepot && place.Bucket == "" && s.Usage == nil
 }
 
 func (s *survey) readReleases(ctx context.Context) {

@@ -18,6 +18,9 @@ type clients struct {
 	mu     sync.Mutex
 	planes map[server]*planeclient.Client // there is a second one only if the command moves the plane
 	depots map[server]*depot.Client
+
+	dialing     sync.WaitGroup     // see dialPlane
+	stopDialing context.CancelFunc // nil unless dialPlane was called
 }
 
 // server is a URL with the roots or the pin that verify it.
@@ -66,6 +69,20 @@ func (f *Factory) planeClient(p *operator.Plane) (*planeclient.Client, error) {
 	return client, err
 }
 
+// dialPlane opens a connection to the plane in the background, with a request that needs no login. The command's first request
+// then finds that connection, or reports the failure.
+func (f *Factory) dialPlane(p *operator.Plane) {
+	client, err := f.planeClient(p)
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(f.call.Context())
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	f.clients.stopDialing = cancel
+	f.clients.dialing.Go(func() { client.Version(ctx) })
+}
+
 func (f *Factory) noteTokenEnd(t wire.Token) {
 	f.notedTokenEnd.Do(func() {
 		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
@@ -98,6 +115,10 @@ func (f *Factory) DepotClient(place depot.Location) *depot.Client {
 func (f *Factory) Close() {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
+	if f.clients.stopDialing != nil {
+		f.clients.stopDialing()
+		f.clients.dialing.Wait()
+	}
 	for _, client := range f.clients.planes {
 		client.Close()
 	}

@@ -57,9 +57,15 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 func (f *Factory) FetchTeam() {
 	f.exchanges.requested.Store(true)
 	p, err := f.optionalPlane()
-	if err == nil && p.Team() != nil { // the caller gets the error when it opens the plane
-		f.fetched.Do(func() { f.Fetch(p) })
+	if err != nil || p.Team() == nil { // the caller gets the error when it opens the plane
+		return
 	}
+	f.fetched.Do(func() {
+		if p.Team().Mode().InDepot() && !f.call.IsLight() {
+			f.dialPlane(p)
+		}
+		f.Fetch(p)
+	})
 }
 
 // downFor is how long a command does not wait again for a depot that has not answered.
