@@ -26,6 +26,8 @@ import (
 const (
 	usageWithin = 2 * time.Second  // how long the overview waits for the depot
 	partWithin  = 10 * time.Second // how long it waits for each other part that it can do without
+	// releasesWithin is longer, because a computer's first look downloads and verifies all versions that nobody has pruned.
+	releasesWithin = time.Minute
 )
 
 // survey gathers the facts for the overview.
@@ -60,7 +62,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	var parts errgroup.Group
 	for _, read := range []func(context.Context){s.readReleases, s.readDepot, s.readSecrets} {
 		parts.Go(func() error {
-			readOptional(ctx, read)
+			read(ctx)
 			return nil
 		})
 	}
@@ -72,16 +74,10 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	if s.lacksUsage {
 		s.noteUnread("how full the depot is")
 	}
-	readOptional(ctx, s.readImages)
-	readOptional(ctx, s.readMachines) // it needs the facts about the team and the images
+	s.readImages(ctx)
+	s.readMachines(ctx) // it needs the facts about the team and the images
 	s.Now = time.Now()
 	return ctx.Err()
-}
-
-func readOptional(ctx context.Context, read func(context.Context)) {
-	ctx, cancel := context.WithTimeout(ctx, partWithin)
-	defer cancel()
-	read(ctx)
 }
 
 func (s *survey) readCaller(ctx context.Context) error {
@@ -152,6 +148,8 @@ func isInGit(dir string) bool {
 
 // readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
 func (s *survey) readMachines(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	defer cancel()
 	words := s.Team.MachineWords()
 	if names := s.Outdated.Admissions; len(names) > 0 {
 		words = append(words, names[0])
@@ -190,6 +188,8 @@ func (s *survey) readOrders(ctx context.Context, machine, state string) {
 
 // readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.
 func (s *survey) readSecrets(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	defer cancel()
 	if len(s.Overview.Expiring) > 0 {
 		list, _ := s.client.Tokens(ctx)
 		s.Tokens = list.Tokens
@@ -214,10 +214,18 @@ func (s *survey) readDepot(ctx context.Context) {
 }
 
 func (s *survey) readReleases(ctx context.Context) {
+	within := partWithin
+	if s.plane.Team().Mode().InDepot() && factory.Of(s.call).ExchangeError() == nil { // the depot has just answered
+		within = releasesWithin
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
 	s.Releases, s.ReleasesErr = releasing.ListIfAny(ctx, s.call, s.plane)
 }
 
 func (s *survey) readImages(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	defer cancel()
 	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record
 	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {

@@ -88,8 +88,8 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 	if err != nil {
 		return err
 	}
-	book.NoteLeftOut(ctx, draft.Name, draft.Machines)
-	plan, err := book.PlanPublish(ctx, draft)
+	var plan *release.Plan
+	book.NoteLeftOut(ctx, draft.Name, draft.Machines, func() { plan, err = book.PlanPublish(ctx, draft) })
 	if err != nil {
 		return err
 	}

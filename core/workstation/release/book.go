@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
@@ -16,8 +17,9 @@ type Book struct {
 	client   *batch.Client
 	shelf    *shelf
 	sender   *sender
-	releases []*Release // in the sequence in which they were first made
-	named    bool       // the caller has named them
+	releases []*Release   // in the sequence in which they were first made
+	named    bool         // the caller has named them
+	usage    *depot.Usage // see depotUsage
 }
 
 // checkSetUp returns an error unless the person has what releases need.
@@ -49,7 +51,7 @@ func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, er
 // reopen reads one release again. It asks the plane and lists the depot as Open does, but has the documents in memory.
 func (b *Book) reopen(ctx context.Context, name string) (*Book, error) {
 	s := newShelf(b.client)
-	s.cached = b.shelf.cached
+	s.memory = b.shelf.memory
 	return openOn(ctx, s, []string{name})
 }
 
@@ -75,6 +77,14 @@ func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
 		}
 	}
 	return Open(ctx, client)
+}
+
+// depotUsage asks the depot once for all releases. It asks again while the depot is crowded, because pruning can end that.
+func (b *Book) depotUsage(ctx context.Context) *depot.Usage {
+	if b.usage == nil || b.usage.IsCrowded() || slices.ContainsFunc(b.usage.Shares, depot.Share.IsCrowded) {
+		b.usage = b.client.DepotUsage(ctx)
+	}
+	return b.usage
 }
 
 // Release returns a release whose name Open was given. It has no versions if nobody has published it.

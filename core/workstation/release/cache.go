@@ -31,12 +31,37 @@ type cachedDocument struct {
 	File   []byte    `json:"file"`
 	Signer string    `json:"signer"`
 	At     time.Time `json:"at"` // as in the listing; zero if this command has written the document
+
+	isFresh bool // it comes from the depot, and not from a file that can be damaged
+}
+
+// memory is what one command has read and verified, so that reading a release again costs little.
+type memory struct {
+	cached   map[string]documentCache // by release
+	versions map[object]signedDoc[versionDoc]
+	verdicts map[object]signedDoc[verdictDoc]
+	indexes  map[object]signedDoc[indexDoc]
+	proven   map[signedResult]bool
+	// isFreshJob is true for a job that has never read a release. Its container probably ends with the command.
+	isFreshJob bool
+}
+
+func newMemory(client *batch.Client) memory {
+	known, _, _ := readNumbers(client) // readReleases reports the error
+	return memory{
+		cached:     map[string]documentCache{},
+		versions:   map[object]signedDoc[versionDoc]{},
+		verdicts:   map[object]signedDoc[verdictDoc]{},
+		indexes:    map[object]signedDoc[indexDoc]{},
+		proven:     map[signedResult]bool{},
+		isFreshJob: client.Dirs.Job != nil && len(known) == 0,
+	}
 }
 
 // standsFor reports whether the copy is intact, and is the object that the depot lists.
 func (d cachedDocument) standsFor(o object, listed depot.ShelfItem) bool {
 	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.At))
-	return isListed && header{Kind: o.kind, Release: o.release, Number: o.number}.objectOf(d.File, d.Signer) == o
+	return isListed && (d.isFresh || header{Kind: o.kind, Release: o.release, Number: o.number}.objectOf(d.File, d.Signer) == o)
 }
 
 func (o object) isCacheable() bool {
@@ -70,14 +95,14 @@ func (s *shelf) fetch(ctx context.Context, releases []*Release) error {
 		valid, rest := before.match(r.objects, s.listing)
 		s.cached[r.Name] = valid
 		lacking = append(lacking, rest...)
-		if len(rest) > 0 || len(valid) < len(before) {
+		if changes := len(rest) > 0 || len(valid) < len(before); changes && !s.isFreshJob {
 			defer s.saveCache(r.Name) // also after a failure, so that the next command continues
 		}
 	}
 	return s.download(ctx, lacking, func(o object, file teamlist.File) error {
 		signer, err := file.Signer()
 		if err == nil {
-			s.cached[o.release][o.name] = cachedDocument{file, signer, s.listing[o.name].At}
+			s.cached[o.release][o.name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.name].At, isFresh: true}
 		}
 		return err
 	})
@@ -94,18 +119,22 @@ func (s *shelf) download(ctx context.Context, objects []object, accept func(obje
 	return operator.DepotFault(err)
 }
 
-// cachedDocuments parses objects that fetch has read.
-func cachedDocuments[T document](s *shelf, objects []object) (docs []signedDoc[T]) {
+// cachedDocuments parses objects that fetch has read, unless "parsed" has them.
+func cachedDocuments[T document](s *shelf, objects []object, parsed map[object]signedDoc[T]) (docs []signedDoc[T]) {
 	for _, o := range objects {
 		cached, exists := s.cached[o.release][o.name]
 		if !exists {
 			continue
 		}
-		if doc, err := parseDocument[T](s.team.Chain.Identity, o, cached.File, cached.Signer); err != nil {
-			s.noteInvalid(o, err)
-		} else {
-			docs = append(docs, doc)
+		if _, known := parsed[o]; !known {
+			doc, err := parseDocument[T](s.team.Chain.Identity, o, cached.File, cached.Signer)
+			if err != nil {
+				s.noteInvalid(o, err)
+				continue
+			}
+			parsed[o] = doc
 		}
+		docs = append(docs, parsed[o])
 	}
 	return docs
 }

@@ -12,7 +12,7 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 	version := header{Kind: kindVersion, Release: "till", Number: 1}.objectOf([]byte("one"), "key")
 	index := header{Kind: kindIndex, Release: "till", Number: 1}.objectOf([]byte("two"), "key")
 	listing := map[string]depot.ShelfItem{version.name: {Size: 3, At: at}, index.name: {Size: 3, At: at}}
-	intact := cachedDocument{[]byte("one"), "key", at}
+	intact := cachedDocument{File: []byte("one"), Signer: "key", At: at}
 	for name, c := range map[string]struct {
 		cached         cachedDocument
 		listed         []object
@@ -21,9 +21,9 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 		"unchanged":         {intact, []object{version}, 1, 0},
 		"lost by the depot": {intact, nil, 0, 0},
 		"new index":         {intact, []object{version, index}, 0, 2},
-		"stored again":      {cachedDocument{[]byte("one"), "key", at.Add(-time.Hour)}, []object{version}, 0, 1},
-		"damaged copy":      {cachedDocument{[]byte("ohe"), "key", at}, []object{version}, 0, 1},
-		"other signer":      {cachedDocument{[]byte("one"), "other", at}, []object{version}, 0, 1},
+		"stored again":      {cachedDocument{File: []byte("one"), Signer: "key", At: at.Add(-time.Hour)}, []object{version}, 0, 1},
+		"damaged copy":      {cachedDocument{File: []byte("ohe"), Signer: "key", At: at}, []object{version}, 0, 1},
+		"other signer":      {cachedDocument{File: []byte("one"), Signer: "other", At: at}, []object{version}, 0, 1},
 	} {
 		valid, lacking := documentCache{version.name: c.cached}.match(c.listed, listing)
 		if len(valid) != c.valid || len(lacking) != c.lacking {

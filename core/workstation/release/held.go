@@ -114,6 +114,9 @@ func (r *Release) checkNotHeld(v *Revision) error {
 	if v.base != nil {
 		return r.checkNotHeld(v.base)
 	}
+	if v.Entries == 0 {
+		return nil
+	}
 	for _, revision := range r.revisions {
 		if r.overridesEntries(revision, v) && cmp.Or(revision.held, r.checkEntries(revision)) != nil {
 			return heldError(v, "some entries come from a key of %s that was removed or narrowed", r.rights.personOf(revision.signer))

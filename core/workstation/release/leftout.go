@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"strings"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -16,9 +17,14 @@ import (
 const maxLeftOut = 100_000
 
 // NoteLeftOut warns about machines that match a selection at the plane, but not by the team's signed names and labels. It
-// ignores errors.
-func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection) {
-	b.warnLeftOut(name, b.findLeftOut(ctx, name, s))
+// ignores errors. It asks the plane while meanwhile() runs, which must not change the machines.
+func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection, meanwhile func()) {
+	var names []string
+	var asking sync.WaitGroup
+	asking.Go(func() { names = b.findLeftOut(ctx, name, s) })
+	meanwhile()
+	asking.Wait()
+	b.warnLeftOut(name, names)
 }
 
 // findLeftOut is safe for concurrent use.

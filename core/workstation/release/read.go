@@ -55,7 +55,7 @@ func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []s
 		s.openVersions(r)
 		r.gaps = r.findGaps(seen, report)
 	}
-	if err := judgeReleases(ctx, client, releases); err != nil {
+	if err := judgeReleases(ctx, s, releases); err != nil {
 		return nil, err
 	}
 	slices.SortStableFunc(releases, func(x, y *Release) int { return cmp.Compare(x.first(), y.first()) })
@@ -108,9 +108,9 @@ func readMachines(p *operator.Plane, report wire.ReleaseReport) (machines []*mac
 
 // openVersions gives a release the documents that fetch has read, and decrypts their bodies.
 func (s *shelf) openVersions(r *Release) {
-	versions := cachedDocuments[versionDoc](s, r.objectsOf(kindVersion, 0))
-	verdicts := cachedDocuments[verdictDoc](s, r.objectsOf(kindVerdict, 0))
-	indexes := cachedDocuments[indexDoc](s, r.objectsOf(kindIndex, 0))
+	versions := cachedDocuments(s, r.objectsOf(kindVersion, 0), s.versions)
+	verdicts := cachedDocuments(s, r.objectsOf(kindVerdict, 0), s.verdicts)
+	indexes := cachedDocuments(s, r.objectsOf(kindIndex, 0), s.indexes)
 	for _, index := range indexes {
 		r.indexes = append(r.indexes, index.doc)
 	}
@@ -121,9 +121,20 @@ func (s *shelf) openVersions(r *Release) {
 	for _, doc := range verdicts {
 		r.addVerdict(doc)
 	}
-	for _, v := range slices.Backward(r.revisions) { // a promotion needs the body of its version
+	s.openBodies(r)
+}
+
+// openBodies decrypts the revisions. A job can open none, so it tries only the latest ones, to find those that are damaged.
+func (s *shelf) openBodies(r *Release) {
+	var noKey error
+	if len(r.revisions) > keptRevisions && s.hasNoKeys() {
+		noKey = s.noKeyError()
+	}
+	for i, v := range slices.Backward(r.revisions) { // a promotion needs the body of its version
 		v.base = r.revision(v.Promotes)
-		if opened, err := unseal[body](s, v.Body); err != nil {
+		if noKey != nil && i >= keptRevisions {
+			v.unreadable = noKey
+		} else if opened, err := unseal[body](s, v.Body); err != nil {
 			v.unreadable = err
 		} else {
 			r.setBody(v, opened)

@@ -24,13 +24,14 @@ type evidenceReader struct {
 	claimed map[*Revision]results
 	batches map[wire.BatchName]*wire.Batch // see planeclient.Client.LookUpBatches
 
-	verifying sync.Mutex // the client can learn a machine's key
+	verifying sync.Mutex // guards proven, and the client, which can learn a machine's key
+	proven    map[signedResult]bool
 }
 
 // judgeReleases sets the state of each revision. It first judges by the verdicts alone. That shows which batches matter, so that
 // one request gets them all.
-func judgeReleases(ctx context.Context, client *batch.Client, releases []*Release) (err error) {
-	e := &evidenceReader{client: client, claimed: map[*Revision]results{}}
+func judgeReleases(ctx context.Context, s *shelf, releases []*Release) (err error) {
+	e := &evidenceReader{client: s.client, proven: s.proven, claimed: map[*Revision]results{}}
 	var names []wire.BatchName
 	for _, r := range releases {
 		for _, v := range r.revisions {
@@ -41,7 +42,7 @@ func judgeReleases(ctx context.Context, client *batch.Client, releases []*Releas
 			names = append(names, v.batchName())
 		}
 	}
-	if e.batches, err = client.Client.LookUpBatches(ctx, names); err != nil {
+	if e.batches, err = e.client.Client.LookUpBatches(ctx, names); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -160,6 +161,13 @@ func (e *evidenceReader) read(ctx context.Context, r *Release, v *Revision, foun
 func (e *evidenceReader) isSignedByTeam(ctx context.Context, result signedResult) bool {
 	e.verifying.Lock()
 	defer e.verifying.Unlock()
+	if !e.proven[result] {
+		e.proven[result] = e.verifyResult(ctx, result)
+	}
+	return e.proven[result]
+}
+
+func (e *evidenceReader) verifyResult(ctx context.Context, result signedResult) bool {
 	p := e.client.Plane
 	if !wire.IsMachineID(result.Machine) {
 		return false

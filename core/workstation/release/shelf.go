@@ -29,14 +29,14 @@ type shelf struct {
 	client *batch.Client
 
 	listing map[string]depot.ShelfItem // from the last call of list
-	cached  map[string]documentCache   // by release
+	memory
 
 	noKeyWarning sync.Once
 }
 
 func newShelf(client *batch.Client) *shelf {
 	team := client.Plane.Team()
-	return &shelf{store: client.Depot.Shelf(string(team.Chain.Identity)), team: team, client: client, cached: map[string]documentCache{}}
+	return &shelf{store: client.Depot.Shelf(string(team.Chain.Identity)), team: team, client: client, memory: newMemory(client)}
 }
 
 // list returns the objects whose names it understands. If one release is named, it lists only that release.
@@ -209,17 +209,31 @@ func seal[T body | map[string]eachEntry](s *shelf, value T) ([]byte, error) {
 var errNoTeamKey = errors.New("cannot read the release without the team's key")
 
 func unseal[T body | map[string]eachEntry](s *shelf, sealed []byte) (value T, err error) {
-	d := s.client.Depot
-	text, err := d.Key.Open(sealed)
+	text, err := s.client.Depot.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
-		steps := remedy.FromText(cmp.Or(d.KeyAdvice, operator.PullHint))
-		if !slices.Contains(s.team.Readers(), d.Key.Reader()) {
-			steps = append(steps, remedy.Look("a job never gets that key; it sees the machines' versions with", "release", "ls"))
-		}
-		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithSteps(steps...)
+		return value, s.noKeyError()
 	}
 	if err != nil || json.Unmarshal(text, &value) != nil {
 		return value, errors.New("the sealed part of the release is damaged")
 	}
 	return value, nil
+}
+
+// isReader reports whether this is a member's computer.
+func (s *shelf) isReader() bool {
+	return slices.Contains(s.team.Readers(), s.client.Depot.Key.Reader())
+}
+
+// hasNoKeys reports whether nothing that seal returns is meant for this computer.
+func (s *shelf) hasNoKeys() bool {
+	teamKeys, err := s.client.Dirs.TeamKeys(s.team)
+	return err == nil && len(teamKeys) == 0 && !s.isReader()
+}
+
+func (s *shelf) noKeyError() error {
+	steps := remedy.FromText(cmp.Or(s.client.Depot.KeyAdvice, operator.PullHint))
+	if !s.isReader() {
+		steps = append(steps, remedy.Look("a job never gets that key; it sees the machines' versions with", "release", "ls"))
+	}
+	return fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithSteps(steps...)
 }

@@ -9,8 +9,7 @@ import (
 )
 
 // isCrowded reports whether the depot, or the share of a job that has files in this release, has no room for spare versions.
-func (s *shelf) isCrowded(ctx context.Context, r *Release) bool {
-	usage := s.client.DepotUsage(ctx)
+func (r *Release) isCrowded(usage *depot.Usage) bool {
 	if usage == nil {
 		return false
 	}

@@ -47,7 +47,7 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) ([]Step, erro
 	}
 	switch {
 	case opts.Only == nil:
-		err = b.shelf.tidy(ctx, r)
+		err = b.shelf.tidy(ctx, r, b.depotUsage(ctx))
 	case hasMachines: // a new machine often replaces one whose result has proved the version
 		err = b.shelf.writeVerdicts(ctx, r)
 	}

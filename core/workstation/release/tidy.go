@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
@@ -33,7 +35,11 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 	if b.Release(mark.Name).revision(sent.revision) == nil {
 		return c, nil
 	}
+	var usage *depot.Usage
+	var asking sync.WaitGroup
+	asking.Go(func() { usage = b.client.DepotUsage(ctx) })
 	fresh, err := b.reopen(ctx, mark.Name)
+	asking.Wait()
 	if err != nil {
 		return c, err
 	}
@@ -51,18 +57,18 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 			return c, err
 		}
 	}
-	return c, fresh.shelf.tidy(ctx, r)
+	return c, fresh.shelf.tidy(ctx, r, usage)
 }
 
-// tidy records what signed results show about a release, and removes what nobody needs.
-func (s *shelf) tidy(ctx context.Context, r *Release) error {
+// tidy records what signed results show about a release, and removes what nobody needs. The depot's usage can be nil.
+func (s *shelf) tidy(ctx context.Context, r *Release, usage *depot.Usage) error {
 	if !r.isComplete() {
 		return nil
 	}
 	if err := s.writeVerdicts(ctx, r); err != nil {
 		return err
 	}
-	if r.rings && !s.isCrowded(ctx, r) {
+	if r.rings && !r.isCrowded(usage) {
 		return s.removeUnneeded(ctx, r, mostGood)
 	}
 	return s.removeUnneeded(ctx, r, fewestGood)
