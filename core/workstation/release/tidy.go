@@ -65,10 +65,16 @@ func (s *shelf) tidy(ctx context.Context, r *Release, usage *depot.Usage) error 
 	if !r.isComplete() {
 		return nil
 	}
-	if err := s.writeVerdicts(ctx, r); err != nil {
+	err := s.writeVerdicts(ctx, r)
+	switch {
+	case depot.IsFull(err):
+		if err := s.removeUnneeded(ctx, r, fewestGood); err != nil {
+			return err
+		}
+		return s.writeVerdicts(ctx, r)
+	case err != nil:
 		return err
-	}
-	if r.rings && !r.isCrowded(usage) {
+	case r.rings && !r.isCrowded(usage):
 		return s.removeUnneeded(ctx, r, mostGood)
 	}
 	return s.removeUnneeded(ctx, r, fewestGood)
@@ -85,14 +91,17 @@ func (s *shelf) removeUnneeded(ctx context.Context, r *Release, good int) error 
 		return nil // the earlier versions may be needed again
 	}
 	isMember := own.Kind() == wire.SignerFull
-	withFiles := r.withInstalled(r.needed(good))
+	withFiles := r.needed(good)
 	revisions := withFiles
 	var oldIndexes []object
 	if r.rings && r.exists() {
 		revisions = r.neededRevisions(withFiles)
 		if !isMember || len(r.revisions)-len(revisions) < revisionsPerIndex {
 			revisions = r.revisions
-		} else if oldIndexes, err = s.writeIndex(ctx, r, revisions); err != nil {
+		} else if oldIndexes, err = s.writeIndex(ctx, r, revisions); depot.IsFull(err) { // the files can go without an index
+			revisions = r.revisions
+			oldIndexes = nil
+		} else if err != nil {
 			return err
 		}
 	}
@@ -184,6 +193,9 @@ func (r *Release) neededSets(withFiles []*Revision) map[int64]bool {
 		if entry := m.has(r.Name).Entry; entry != 0 {
 			sets[entry] = true
 		}
+		if installed := r.revision(m.has(r.Name).Number); installed != nil && installed.Entries != 0 { // a dead machine must not also keep all later sets
+			sets[installed.Entries] = true
+		}
 	}
 	oldestOfRing := oldest
 	rings := map[string]bool{}
@@ -205,6 +217,7 @@ func (r *Release) neededSets(withFiles []*Revision) map[int64]bool {
 // neededRevisions returns the revisions whose documents stay in a team with rings.
 func (r *Release) neededRevisions(withFiles []*Revision) (revisions []*Revision) {
 	sets := r.neededSets(withFiles)
+	withFiles = r.withInstalled(withFiles)
 	numbers := map[int64]bool{r.floor(): true}
 	for i, v := range r.revisions {
 		takesBack := slices.Contains(withFiles, r.revision(v.TakesBack))
@@ -218,11 +231,11 @@ func (r *Release) neededRevisions(withFiles []*Revision) (revisions []*Revision)
 }
 
 // unneeded returns the objects that can go, with the documents of revisions first. The versions in "withFiles" keep their files
-// and entries, and those in "revisions" keep their documents.
+// and entries, and those in "revisions" keep their documents. A version that a machine has also keeps its files.
 func (r *Release) unneeded(withFiles, revisions []*Revision) []object {
 	sets := r.neededSets(withFiles)
 	keepsDocument := usedBy(revisions)
-	keepsFiles := usedBy(withFiles)
+	keepsFiles := usedBy(r.withInstalled(withFiles))
 	hasRevision := usedBy(r.revisions)
 	var documents, parts []object
 	for _, o := range r.objects {

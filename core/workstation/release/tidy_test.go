@@ -73,3 +73,16 @@ func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
 		t.Errorf("%d versions keep their files, want v4, v3 and v1", len(kept))
 	}
 }
+
+func TestDeadMachineKeepsOnlyItsOwnEntries(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk each", "v4 good role=kiosk each")
+	r.addMachine("dead", 1)
+	for _, v := range r.revisions {
+		v.Files = v.Number
+		r.objects = append(r.objects, object{kind: kindEntries, number: v.Number}, object{kind: kindFiles, number: v.Number})
+	}
+	want := []object{{kind: kindEntries, number: 2}, {kind: kindFiles, number: 2}}
+	if got := r.unneeded(r.needed(fewestGood), r.revisions); !slices.Equal(got, want) {
+		t.Errorf("these objects go: %v", got)
+	}
+}
