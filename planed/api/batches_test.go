@@ -64,6 +64,10 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	if all := answer[wire.Batches](w, "token:read", "GET", wire.PathBatches+"?id=up", nil).Batches; len(all) != 1 || all[0].Size != 3 || all[0].Counts.All != 2 {
 		t.Errorf("%+v", all)
 	}
+	lookup := wire.BatchLookup{Batches: []wire.BatchName{{Submitter: "owner", ID: "none"}, {ID: "../"}, {Submitter: "owner", ID: "up"}}}
+	if own := answer[wire.Batches](w, "member", "POST", wire.PathBatchLookup, lookup).Batches; len(own) != 1 || own[0].Counts.All != 1 {
+		t.Errorf("the member looks up %+v", own)
+	}
 	if did := answer[wire.BatchCancelAnswer](w, "owner", "POST", wire.PathBatches+"/owner/up/cancel", nil); did != (wire.BatchCancelAnswer{Cancelled: 1, Running: 1}) {
 		t.Errorf("%+v", did)
 	}

@@ -98,6 +98,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"POST /v1/join-tokens":                     "a join token admits nothing",
 		"DELETE /v1/join-tokens/{digest}":          "it gives no right",
 		"POST /v1/orders/support":                  "it only reads",
+		"POST /v1/batch-lookup":                    "it only reads",
 		"POST /v1/batches":                         "the machine checks the signature of the order itself",
 		"POST /v1/batches/{submitter}/{id}/cancel": "it gives no right",
 		"POST /v1/orders/{machine}/{id}/cancel":    "it gives no right",
