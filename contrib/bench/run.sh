@@ -107,6 +107,8 @@ echo "== a batch for 5,000 machines"
 go test ./contrib/bench/swarm -run '^$' -bench SubmitBatch -benchtime 3x -timeout 20m
 echo "== paced batches at the default interval"
 go test ./contrib/bench/swarm -run '^$' -bench PacedBatch -benchtime 3x -timeout 30m
+echo "== a team after a month and a year, 100 ms away"
+go test ./core/cli/clitest -v -run '^$' -bench BenchmarkAge -benchtime 1x -timeout 20m
 echo "== the idle agent and its probes at the default intervals, compared with the released one"
 go test ./contrib/test/moving -run '^$' -bench IdleAgent -benchtime 2x -timeout 30m
 

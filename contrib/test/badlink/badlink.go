@@ -44,6 +44,12 @@ func Start(t testing.TB, host, target string) *Link {
 		t.Fatal(err)
 	}
 	l := &Link{Addr: listener.Addr().String()}
+	acceptAll(t, listener, func(client net.Conn) { l.relay(t.Context(), client.(*net.TCPConn), target) })
+	return l
+}
+
+// acceptAll serves each connection in a goroutine, until the test ends.
+func acceptAll(t testing.TB, listener net.Listener, serve func(net.Conn)) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for {
@@ -51,14 +57,13 @@ func Start(t testing.TB, host, target string) *Link {
 			if err != nil {
 				return
 			}
-			running.Go(func() { l.relay(t.Context(), client.(*net.TCPConn), target) })
+			running.Go(func() { serve(client) })
 		}
 	})
 	t.Cleanup(func() {
 		listener.Close()
 		running.Wait()
 	})
-	return l
 }
 
 // Set changes the link, and sets its counts to 0.
