@@ -174,10 +174,30 @@ tests:
               summary: A machine uses an old credential.
               description: "The machine was restored from a backup, or somebody else has its old secret. fleet show says when the old credential was last used."
 
+  # A reboot causes no alert. Then a machine stays down, and another one fails its health check.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_problems{kind="down",severity="critical"}', values: '1x5 0x14 1x40'}
+      - {series: 'fleet_problems{kind="health_failing",severity="critical"}', values: '0x20 1x40'}
+      - {series: 'fleet_problems{kind="silent",severity="critical"}', values: '1x60'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: FleetNeedsAttention}
+      - eval_time: 35m
+        alertname: FleetNeedsAttention
+        exp_alerts:
+          - exp_labels: {severity: critical, kind: down}
+            exp_annotations:
+              summary: Something of the kind down needs attention.
+              description: "For the names and the remedy, run: fleet overview"
+          - exp_labels: {severity: critical, kind: health_failing}
+            exp_annotations:
+              summary: Something of the kind health_failing needs attention.
+              description: "For the names and the remedy, run: fleet overview"
+
   # A short silence causes no alert. Then two machines stay silent, and one stays blocked.
   - interval: 1m
     input_series:
-      - {series: 'fleet_machines_by_state{state="silent"}', values: '1x5 0x14 2x40'}
+      - {series: 'fleet_problems{kind="silent",severity="critical"}', values: '1x5 0x14 2x40'}
       - {series: 'fleet_machines_by_state{state="blocked"}', values: '0x20 1x40'}
       - {series: 'fleet_machines_by_state{state="stopped"}', values: '7x60'}
     alert_rule_test:

@@ -51,10 +51,20 @@ groups:
           summary: The plane cannot process checks.
           description: "{{ $value | humanize }} checks per second fail because of the store."
 
+  - name: fleet-attention
+    rules:
+      # This covers every kind of problem without a rule of its own. The metric has the label severity.
+      - alert: FleetNeedsAttention
+        expr: max by (kind, severity) (fleet_problems{kind!~"silent|blocked|expiring|cannot_write|gate_refused|rotation"}) > 0
+        for: 10m
+        annotations:
+          summary: "Something of the kind {{ $labels.kind }} needs attention."
+          description: "For the names and the remedy, run: fleet overview"
+
   - name: fleet-machines
     rules:
       - alert: FleetMachinesSilent
-        expr: max(fleet_machines_by_state{state="silent"}) > 0
+        expr: max(fleet_problems{kind="silent"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -32,7 +32,8 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: joinfiles.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
-	f.Overview = wire.Overview{CannotWrite: true, Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
+	f.Overview = wire.Overview{CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
+		Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
 		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, First: box}},
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},

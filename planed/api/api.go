@@ -75,8 +75,8 @@ type Config struct {
 	Member *replica.Member
 	// Restored keeps people out of a restored plane. It can be nil.
 	Restored *restoremark.Mark
-	// LastBackup returns nil if the server makes no backups. It leaves Overdue to the API, and can be nil.
-	LastBackup func() *wire.BackupState
+	// AddHostFacts sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
+	AddHostFacts func(*wire.Overview)
 }
 
 // API is the HTTP interface of the plane.
@@ -124,6 +124,7 @@ func New(c Config) *API {
 	}
 	a.failures = login.Limiter{Now: c.Now}
 	a.metrics = newMetrics(c.Store, c.Policy, c.Now)
+	a.metrics.registry.MustRegister(&problemGauges{api: a})
 	if c.Expiry != nil {
 		a.metrics.registry.MustRegister(expiring{watch: c.Expiry, now: c.Now})
 	}

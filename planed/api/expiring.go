@@ -47,8 +47,15 @@ func (e expiring) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (a *API) addExpiring(c *call, doc *wire.Overview) (err error) {
-	doc.Expiring, err = a.Expiry.Soon(c.ctx(), c.by(), a.Now())
+func (a *API) addExpiring(ctx context.Context, by machine.By, doc *wire.Overview) (err error) {
+	doc.Expiring, err = a.Expiry.Soon(ctx, by, a.Now())
+	return err
+}
+
+func (a *API) addExpiringKeys(ctx context.Context, by machine.By, doc *wire.Overview) (err error) {
+	if by.ManagesAll() && !by.Limited {
+		doc.ExpiringKeys, err = a.Store.ExpiringKeys(ctx, a.Now())
+	}
 	return err
 }
 

@@ -1,35 +1,61 @@
 package api
 
 import (
+	"context"
+
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/attention"
+	"fleet.example/fleet/planed/machine"
 )
 
 // overview handles GET /v1/overview.
-func (a *API) overview(c *call) error {
+func (a *API) overview(c *call) error { return c.answerOr(a.wholeOverview(c.ctx(), c.by())) }
+
+func (a *API) wholeOverview(ctx context.Context, by machine.By) (wire.Overview, error) {
+	return a.gather(ctx, by, a.addMachines, a.addOrders, a.addStragglers, a.addExpiring)
+}
+
+// ServerOverview returns the part of the overview that is about the server itself, and about keys.
+func (a *API) ServerOverview(ctx context.Context, by machine.By) (wire.Overview, error) {
+	return a.gather(ctx, by)
+}
+
+// NotifierOverview leaves out orders and certificates, which the notifier follows by itself.
+func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
+	return a.gather(ctx, machine.By{Owner: true}, a.addMachines, a.addStragglers)
+}
+
+// gather returns the facts about the server, with further parts.
+func (a *API) gather(ctx context.Context, by machine.By, parts ...func(context.Context, machine.By, *wire.Overview) error) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
-	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers, a.addExpiring, a.addBackup} {
-		if err := add(c, &doc); err != nil {
-			return err
+	if a.AddHostFacts != nil {
+		a.AddHostFacts(&doc)
+	}
+	if b := doc.Backup; b != nil {
+		b.Overdue = b.At == nil || b.BeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
+	}
+	for _, add := range append(parts, a.addExpiringKeys) {
+		if err := add(ctx, by, &doc); err != nil {
+			return doc, err
 		}
 	}
-	return c.answer(doc)
+	return doc, nil
 }
 
-func (a *API) survey(c *call) attention.Survey {
-	return attention.Survey{Orders: a.Store, Policy: a.Policy, By: c.by(), Now: a.Now()}
+func (a *API) survey(by machine.By) attention.Survey {
+	return attention.Survey{Orders: a.Store, Policy: a.Policy, By: by, Now: a.Now()}
 }
 
-func (a *API) addMachines(c *call, doc *wire.Overview) error {
-	survey := a.survey(c)
+func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview) error {
+	survey := a.survey(by)
 	all := a.selection()
 	all.Now = survey.Now
-	census, err := a.Store.Census(c.ctx(), all, "")
+	census, err := a.Store.Census(ctx, all, "")
 	if err != nil {
 		return err
 	}
 	doc.Machines = wire.MachineCounts(census.Counts)
-	if doc.Concerns, err = survey.Concerns(c.ctx(), a.Store, census, wire.OverviewNames); err != nil {
+	if doc.Concerns, err = survey.Concerns(ctx, a.Store, census, wire.OverviewNames); err != nil {
 		return err
 	}
 	for _, concern := range doc.Concerns {
@@ -46,30 +72,30 @@ func (a *API) addMachines(c *call, doc *wire.Overview) error {
 	}
 	// Like its count, this list includes the machines that are allowed to be silent.
 	all.Lifecycle = wire.LifecycleUnknown
-	doc.Silent, err = a.Store.FindMachines(c.ctx(), all, wire.MachinePlace{}, min(census.Silent, wire.OverviewNames))
+	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachinePlace{}, min(census.Silent, wire.OverviewNames))
 	return err
 }
 
-func (a *API) addOrders(c *call, doc *wire.Overview) error {
-	survey := a.survey(c)
+func (a *API) addOrders(ctx context.Context, by machine.By, doc *wire.Overview) error {
+	survey := a.survey(by)
 	var err error
-	doc.FailedOrders, doc.FailedBatches, err = survey.FailedBatches(c.ctx(), a.Store)
+	doc.FailedOrders, doc.FailedBatches, err = survey.FailedBatches(ctx, a.Store)
 	if err != nil {
 		return err
 	}
-	doc.PausedBatches, err = survey.PausedBatches(c.ctx())
+	doc.PausedBatches, err = survey.PausedBatches(ctx)
 	return err
 }
 
-func (a *API) addStragglers(c *call, doc *wire.Overview) error {
+func (a *API) addStragglers(ctx context.Context, _ machine.By, doc *wire.Overview) error {
 	doc.Stragglers = map[string]int{}
 	for kind := range a.engines {
-		s, err := a.Store.RotationState(c.ctx(), kind)
+		s, err := a.Store.RotationState(ctx, kind)
 		if err != nil {
 			return err
 		}
 		if s.Running() {
-			tally, err := a.Store.Tally(c.ctx(), kind, s.Moved, s.Excluded())
+			tally, err := a.Store.Tally(ctx, kind, s.Moved, s.Excluded())
 			if err != nil {
 				return err
 			}

@@ -113,14 +113,3 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 
 // endRestore handles DELETE /v1/restore.
 func (a *API) endRestore(c *call) error { return c.answerOr(struct{}{}, a.Restored.Remove()) }
-
-func (a *API) addBackup(_ *call, doc *wire.Overview) error {
-	if a.LastBackup == nil {
-		return nil
-	}
-	doc.Backup = a.LastBackup()
-	if b := doc.Backup; b != nil {
-		b.Overdue = b.At == nil || b.BeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
-	}
-	return nil
-}

@@ -1,5 +1,5 @@
 // Package attention decides what needs a person's attention. The overview of `fleet`, the web pages and the
-// notifications all ask it, so that they agree.
+// notifications all ask it, so that they agree. Package problem declares the kinds.
 //
 // The invariant: something needs attention if it has gone wrong and nobody has chosen or allowed it. A machine within the
 // silence that its label allows, an agent that a person has stopped and an order that a person has stopped need none.
@@ -9,34 +9,32 @@
 package attention
 
 import (
+	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/problem"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
-// kinds lists the concerns that the index of machines can find, the most urgent first.
-var kinds = []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBlocked, wire.ConcernClone, wire.ConcernVersion, wire.ConcernHealth,
-	wire.ConcernDepot, wire.ConcernNever}
+// Indexed lists the concerns that the index of machines can find, the most urgent first.
+var Indexed = slices.DeleteFunc(slices.Clone(problem.Kinds), func(k problem.Kind) bool {
+	return k.Machines == nil || k.Name == wire.ConcernStuck
+})
 
-// Candidates selects the machines that can have this kind of concern, unless Grace or Down excuses them. It must not be
-// called for wire.ConcernStuck. The caller sets the policy and the time.
+// Candidates selects the machines that can have a concern of Indexed, unless Grace or Down excuses them. The caller sets the
+// policy and the time.
 func Candidates(kind string) store.Selection {
-	switch kind {
-	case wire.ConcernSilent:
-		return store.Selection{Lifecycle: wire.LifecycleUnknown}
-	case wire.ConcernDown:
-		return store.Selection{Presence: wire.Absent, Lifecycle: wire.LifecycleStopped}
-	case wire.ConcernBlocked:
-		return store.Selection{Readiness: wire.Blocked}
-	case wire.ConcernClone:
-		return store.Selection{CloneSuspected: true}
-	case wire.ConcernNever:
-		return store.Selection{Presence: wire.Never}
-	}
-	return store.Selection{Blocker: kind}
+	m := problem.Named(kind).Machines
+	return store.Selection{Presence: m.Presence, Lifecycle: m.Lifecycle, Readiness: m.Readiness, Blocker: m.Blocker, CloneSuspected: m.Clone}
+}
+
+// DiskIsLow reports whether the store's disk needs attention. All sizes are in bytes. The warning comes while there is still room
+// for a backup, and for the export that must precede the pruning of the audit log.
+func DiskIsLow(free, total, auditLog int64) bool {
+	return free < min(total/10, 1<<30)+2*auditLog
 }
 
 // Grace returns how much longer a machine may stay absent before it needs attention. It ignores a bad value of the

@@ -38,16 +38,18 @@ func (s Survey) selection(sel store.Selection) store.Selection {
 // Concerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
 // census must count all machines.
 func (s Survey) Concerns(ctx context.Context, lists store.Lists, census store.Census, names int) ([]wire.Concern, error) {
-	atMost := map[string]int{wire.ConcernSilent: census.Silent, wire.ConcernDown: census.Stopped, wire.ConcernBlocked: census.Blocked,
-		wire.ConcernClone: census.Clones, wire.ConcernNever: census.Never,
-		wire.ConcernVersion: census.Blockers[wire.CodeVersionFailed], wire.ConcernHealth: census.Blockers[wire.CodeHealthFailing],
-		wire.ConcernDepot: census.Blockers[wire.CodeDepotBlocked]}
+	inState := map[string]int{wire.ConcernSilent: census.Silent, wire.ConcernDown: census.Stopped, wire.ConcernBlocked: census.Blocked,
+		wire.ConcernClone: census.Clones, wire.ConcernNever: census.Never}
 	concerns := []wire.Concern{}
-	for _, kind := range kinds {
-		if atMost[kind] == 0 {
+	for _, kind := range Indexed {
+		atMost := inState[kind.Name]
+		if code := kind.Machines.Blocker; code != "" {
+			atMost = census.Blockers[code]
+		}
+		if atMost == 0 {
 			continue
 		}
-		c, err := s.concern(ctx, lists, kind, atMost[kind], names)
+		c, err := s.concern(ctx, lists, kind.Name, atMost, names)
 		if err != nil {
 			return nil, err
 		}

@@ -80,3 +80,13 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		t.Errorf("got %q, want %q: %v", got, want, err)
 	}
 }
+
+func TestDiskIsLowWhileAuditLogCanStillBeExported(t *testing.T) {
+	const gib = 1 << 30
+	if !attention.DiskIsLow(10*gib, 40*gib, 7*gib) || !attention.DiskIsLow(gib/2, 40*gib, 0) {
+		t.Error("the warning comes too late")
+	}
+	if attention.DiskIsLow(10*gib, 1000*gib, gib) || attention.DiskIsLow(gib/2, gib, 0) {
+		t.Error("a disk with enough room needs attention")
+	}
+}

@@ -25,6 +25,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/server"
+	"fleet.example/fleet/planed/setup"
 )
 
 type serveOptions struct {
@@ -89,7 +90,7 @@ func (opts *serveOptions) flags() command.Flags {
 		requiredDataFlag(),
 		command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
 		command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
-		command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
+		command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
 		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
 		command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
@@ -191,6 +192,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 			return nil, err
 		}
 	}
+	o.ExpectsBackups = setup.Manages(o.Dir)
 	if program := opts.notify; program != "" {
 		if o.Notify, err = exec.LookPath(program); err != nil {
 			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("name one executable file, without arguments")

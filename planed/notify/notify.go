@@ -1,4 +1,4 @@
-// Package notify tells the operator about machines and orders that need attention. Package attention says which do.
+// Package notify tells the operator what needs attention. Package problem lists the kinds.
 //
 // # Invariants
 //
@@ -18,8 +18,8 @@
 //
 // # Timing
 //
-// The plane looks for events every ten seconds, and for stuck orders and paused batches every minute. The delays for
-// machines are longer if the check interval is above 50 seconds. An expired order is reported within an hour.
+// The plane looks for events every ten seconds, and for stuck orders, paused batches and its own problems every minute.
+// The delays for machines are longer if the check interval is above 50 seconds. An expired order is reported within an hour.
 //
 //   - An event for many machines waits for the rest of them: up to 50 seconds for absences, and up to six minutes for
 //     returns. It is sent even if the machines have returned meanwhile, so people learn afterwards that the plane was
@@ -73,20 +73,24 @@ type Config struct {
 	Log    hclog.Logger
 	Duty   Duty
 	Expiry *expiry.Watch
+	// Overview returns the facts for the kinds of problem that have no events of their own.
+	Overview func(context.Context) (wire.Overview, error)
 }
 
 // Notifier finds events and sends them one after another.
 type Notifier struct {
 	Config
-	failure    atomic.Pointer[string]
-	state      state
-	term       int64                      // the leadership term (see Duty.Hold) in which the state was loaded
-	changed    bool                       // the state has unsaved changes
-	waiting    map[condition]*scheduled   // conditions whose start or end has not been reported yet
-	expiryRead time.Time                  // when reportExpiring last looked
-	stuckRead  time.Time                  // when findStuck last looked
-	stuck      []wire.MachinePlace        // the machines that it found
-	batches    map[batchName]*failedBatch // the batches that were read in this round
+	failure      atomic.Pointer[string]
+	state        state
+	term         int64                      // the leadership term (see Duty.Hold) in which the state was loaded
+	changed      bool                       // the state has unsaved changes
+	waiting      map[condition]*scheduled   // conditions whose start or end has not been reported yet
+	expiryRead   time.Time                  // when reportExpiring last looked
+	problemsRead time.Time                  // when reportProblems last looked
+	unsettled    map[string]time.Time       // since when a problem has differed from state.Problems, by the same key
+	stuckRead    time.Time                  // when findStuck last looked
+	stuck        []wire.MachinePlace        // the machines that it found
+	batches      map[batchName]*failedBatch // the batches that were read in this round
 }
 
 // scheduled is an event that waits to be sent.
@@ -133,7 +137,7 @@ func (n *Notifier) Run(ctx context.Context) {
 		if !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportExpiring(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()

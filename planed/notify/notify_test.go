@@ -37,6 +37,7 @@ type plane struct {
 	last    map[string]time.Time // the last check of each machine that has stopped checking
 	labels  map[string]map[string]string
 	offline bool // all sending fails
+	facts   wire.Overview
 	watch   *expiry.Watch
 	has     []wire.MachineRelease // the versions of every machine
 	reason  string                // why every agent has stopped; "" if they run
@@ -55,7 +56,7 @@ func withPlane(t *testing.T, test func(*plane)) {
 func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, File: p.file,
-		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch})
+		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch, Overview: p.overview})
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ type queued struct {
 	Group   *wire.MachineGroup `json:"group,omitempty"`
 	Expiry  *wire.Expiry       `json:"expiry,omitempty"`
 	Batch   *wire.Batch        `json:"batch,omitempty"`
+	Kind    string             `json:"kind,omitempty"`
 	scheduled
 }
 
@@ -37,7 +38,7 @@ func (n *Notifier) sendOutbox(ctx context.Context) {
 	for len(n.state.Outbox) > 0 && ctx.Err() == nil && time.Since(started) <= roundLimit {
 		q := &n.state.Outbox[0]
 		doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
-			Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch}
+			Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
 		if started.Before(q.due) || !n.attempt(ctx, doc, &q.scheduled) {
 			return
 		}

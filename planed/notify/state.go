@@ -21,6 +21,8 @@ type state struct {
 	Outbox []queued      `json:"outbox,omitempty"`
 	Warned []wire.Expiry `json:"warned,omitempty"` // the expiries that were put into Outbox and still apply
 	Paused []string      `json:"paused,omitempty"` // the same for paused batches, as SUBMITTER/ID
+	// Problems has the summaries of the other reported problems, by KIND/SUBJECT.
+	Problems map[string]string `json:"problems,omitempty"`
 }
 
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
@@ -70,6 +72,9 @@ func (n *Notifier) load(ctx context.Context) error {
 	}
 	if n.state.Reported == nil {
 		n.state.Reported = map[string]trouble{}
+	}
+	if n.state.Problems == nil {
+		n.state.Problems = map[string]string{}
 	}
 	n.state.Audit = min(n.state.Audit, last.Seq) // a restore shortens the audit log
 	n.save()

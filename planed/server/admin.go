@@ -192,11 +192,3 @@ func (o Offline) PruneAudit(ctx context.Context, first uint64, through wire.Audi
 func (o Offline) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.Recovered, error) {
 	return recoverOwner(ctx, o.Store, o.Dir, owner, alone)
 }
-
-func lastBackup(dir string) *wire.BackupState {
-	last, isOn := datadir.LastBackup(dir)
-	if !isOn {
-		return nil
-	}
-	return &wire.BackupState{At: wire.TimeOf(last.At), BeforeRotation: last.BeforeRotation}
-}

@@ -139,7 +139,7 @@ func (s *Server) describe() admin.Replica {
 		}
 	}
 	if s.notifier != nil && s.notifier.Failure() != "" {
-		r.Waiting = append(r.Waiting, "its notification program: "+s.notifier.Failure())
+		r.Waiting = append(r.Waiting, waitsForNotifier+s.notifier.Failure())
 	}
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()

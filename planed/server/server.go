@@ -34,6 +34,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/replica"
@@ -180,7 +181,8 @@ func Start(o *Options) (_ *Server, err error) {
 	}
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry})
+			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry,
+			Overview: func(ctx context.Context) (wire.Overview, error) { return s.api.NotifierOverview(ctx) }})
 		if err != nil {
 			return nil, err
 		}
@@ -191,14 +193,15 @@ func Start(o *Options) (_ *Server, err error) {
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
 		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.pageOrigins, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
 			Key: formKey, Ready: ready, Expiry: s.expiry,
+			Server:   func(ctx context.Context, by machine.By) (wire.Overview, error) { return s.api.ServerOverview(ctx, by) },
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
-		PagesURL:    o.PagesURL,
-		Restored:    restoremark.Open(o.Dir),
-		LastBackup:  func() *wire.BackupState { return lastBackup(o.Dir) },
-		Expiry:      s.expiry,
-		Refused:     s.pacer.Refused,
-		NextCheckIn: nextCheckIn,
-		Keep:        func() bool { return s.conns.Load() <= o.KeepConnections },
+		PagesURL:     o.PagesURL,
+		Restored:     restoremark.Open(o.Dir),
+		AddHostFacts: s.addHostFacts,
+		Expiry:       s.expiry,
+		Refused:      s.pacer.Refused,
+		NextCheckIn:  nextCheckIn,
+		Keep:         func() bool { return s.conns.Load() <= o.KeepConnections },
 	})
 	for _, e := range s.engines {
 		s.api.Rotate(e)

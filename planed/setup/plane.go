@@ -186,3 +186,10 @@ func (s *server) correctURL(ctx context.Context) (err error) {
 	s.Say("plane", "no longer at %s, where nobody has logged in", s.was.plane)
 	return nil
 }
+
+// Manages reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave no mark of their
+// own, so this looks for the depot's settings and both enabled services. The plane's account can call it.
+func Manages(dir string) bool {
+	const enabled = "/etc/systemd/system/multi-user.target.wants/"
+	return dir == PlaneDir && exists(depotSettings) && exists(enabled+"planed.service") && exists(enabled+"depotd.service")
+}

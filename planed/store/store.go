@@ -322,6 +322,8 @@ type Principals interface {
 	// orders it cancelled because they were submitted with the token.
 	DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) (orders int, err error)
 	Tokens(ctx context.Context) ([]Token, error)
+	// ExpiringKeys returns wire.Overview.ExpiringKeys. It leaves out locked persons.
+	ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error)
 }
 
 // AuditFilter selects audit entries. Fields with zero values are ignored.

@@ -21,18 +21,26 @@ type state struct {
 	selection  store.Selection
 }
 
-var states = []state{
-	{"", "Any", store.Selection{}},
-	{"accepting", "Accepting", store.Selection{Accepting: new(true)}},
-	{"silent", "Silent", store.Selection{Lifecycle: wire.LifecycleUnknown}},
-	{"blocked", "Blocked", store.Selection{Readiness: wire.Blocked}},
-	{"clone", "Suspected clones", store.Selection{CloneSuspected: true}},
-	{"never", "Never checked", store.Selection{Presence: wire.Never}},
-	{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
-	{"down", "Stopped and absent", attention.Candidates(wire.ConcernDown)},
-	{wire.ConcernVersion, "Failed version", attention.Candidates(wire.ConcernVersion)},
-	{wire.ConcernHealth, "Failing health check", attention.Candidates(wire.ConcernHealth)},
-	{wire.ConcernDepot, "Proxy refuses the depot", attention.Candidates(wire.ConcernDepot)},
+var states = allStates()
+
+func allStates() []state {
+	all := []state{
+		{"", "Any", store.Selection{}},
+		{"accepting", "Accepting", store.Selection{Accepting: new(true)}},
+		{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
+	}
+	for _, kind := range attention.Indexed {
+		all = append(all, state{stateKey(kind.Name), kind.Machines.Title, attention.Candidates(kind.Name)})
+	}
+	return all
+}
+
+// stateKey returns the word for a kind of concern in the address of the page.
+func stateKey(kind string) string {
+	if kind == wire.ConcernClone {
+		return "clone"
+	}
+	return kind
 }
 
 // stateOf returns the most important state of a machine as one word.

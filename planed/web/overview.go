@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/protocol/problem"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/attention"
@@ -25,6 +26,7 @@ const (
 // overviewPage is the data for the Overview page.
 type overviewPage struct {
 	store.Counts
+	Problems    []problem.Problem // of the server
 	Attention   []card
 	Stragglers  map[string][]wire.Machine // by the kind of material
 	Failed      []failureGroup
@@ -97,6 +99,9 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.Expiring, err = p.Expiry.Soon(ctx, v.by(), p.Now()); err != nil {
 		return nil, err
 	}
+	if out.Problems, err = p.serverProblems(ctx, v); err != nil {
+		return nil, err
+	}
 	out.Groups, err = p.groups(ctx, census, out.By)
 	return out, err
 }
@@ -138,16 +143,15 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 	return groups
 }
 
-// concernTitles has the title of the card for each kind of concern, and the state that its link selects.
-var concernTitles = map[string]struct{ title, state string }{
-	wire.ConcernSilent:  {"Silent", "silent"},
-	wire.ConcernDown:    {"Not back from a shutdown", "down"},
-	wire.ConcernBlocked: {"Blocked", "blocked"},
-	wire.ConcernClone:   {"Suspected clones", "clone"},
-	wire.ConcernVersion: {"Failed versions", wire.ConcernVersion},
-	wire.ConcernHealth:  {"Failing health checks", wire.ConcernHealth},
-	wire.ConcernDepot:   {"Kept from the depot by a proxy", wire.ConcernDepot},
-	wire.ConcernNever:   {"Never checked", "never"},
+func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []problem.Problem, _ error) {
+	if p.Server == nil {
+		return nil, nil
+	}
+	doc, err := p.Server(ctx, v.by())
+	for _, kind := range problem.Kinds {
+		all = append(all, kind.Find(&doc, p.Now())...)
+	}
+	return all, err
 }
 
 func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey attention.Survey, census store.Census) error {
@@ -160,8 +164,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey atten
 			out.Stuck = concern.First
 			continue
 		}
-		words := concernTitles[concern.Kind]
-		c := card{Title: words.title, Link: "/machines?state=" + words.state, Count: concern.Count}
+		c := card{Title: problem.Named(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
 		if c.Machines, err = p.read(ctx, store.Selection{}, concern.First); err != nil {
 			return err
 		}

@@ -100,6 +100,8 @@ type Config struct {
 	Ready func() bool
 	// Expiry finds the certificates and tokens that expire soon. It can be nil.
 	Expiry *expiry.Watch
+	// Server returns the facts about the server itself. It can be nil.
+	Server func(context.Context, machine.By) (wire.Overview, error)
 }
 
 // Life is how long a browser session lasts.

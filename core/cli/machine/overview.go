@@ -22,6 +22,7 @@ import (
 
 type overviewOptions struct {
 	greet bool // fleet was started without arguments
+	check bool
 }
 
 func overviewCommand() *command.Command {
@@ -34,9 +35,16 @@ steps that end it, the harmless ones first. A step says who must do it if you ca
 destroys. In --json, the field attention has the same.
 
 fleet without arguments prints one screen of this. It waits only three seconds for the plane, and
-its exit code is 0 even without a login or a plane.`,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.greet, "greet", "").Hidden()),
-		Run:   func(ctx context.Context, c *command.Call) error { return runOverview(ctx, c, opts) },
+its exit code is 0 even without a login or a plane.
+
+--check works as a Nagios plugin. The first line sums up, and the exit code is 0 (OK), 1 (WARNING),
+2 (CRITICAL) or 3 (UNKNOWN). On a member's computer, it also covers what the plane cannot see: the
+team, its releases and the depot.`,
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.check, "check", "print and exit as a Nagios plugin does"),
+			command.Bool(&opts.greet, "greet", "").Hidden(),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runOverview(ctx, c, opts) },
 	}
 }
 
@@ -49,6 +57,9 @@ func OrGreeting(args []string) []string {
 }
 
 func runOverview(ctx context.Context, c *command.Call, opts overviewOptions) error {
+	if opts.check {
+		return runCheck(ctx, c)
+	}
 	if opts.greet {
 		return greet(ctx, c)
 	}

@@ -126,8 +126,26 @@ type Overview struct {
 	// see all tokens.
 	Expiring    []Expiry `json:"expiring,omitempty"`
 	CannotWrite bool     `json:"cannot_write"` // the last write to the store failed
-	// Backup is omitted unless planed setup has turned on the nightly backup.
+	// Backup is omitted unless planed setup has made the server.
 	Backup *BackupState `json:"backup,omitempty"`
+	// ExpiringKeys lists the limited keys that end within JobNotice, the earliest first. Only owners and operators get it.
+	ExpiringKeys []ExpiringKey `json:"expiring_keys,omitempty"`
+	// LowDisk is set if the disk of the plane's store is nearly full.
+	LowDisk *LowDisk `json:"low_disk,omitempty"`
+	// CannotNotify means that the last run of the program of --notify has failed.
+	CannotNotify bool `json:"cannot_notify,omitempty"`
+}
+
+// ExpiringKey says when a key of a limited person ends.
+type ExpiringKey struct {
+	Person string `json:"person"`
+	Until  Time   `json:"until"`
+}
+
+// LowDisk describes a disk that is nearly full.
+type LowDisk struct {
+	FreeBytes  int64 `json:"free_bytes"`
+	AuditBytes int64 `json:"audit_bytes"` // the size of the audit log in the store
 }
 
 // Concern names the machines that need attention for one reason.

@@ -18,6 +18,9 @@ const (
 	NotifyManyAbsent   = "machines.absent"
 	NotifyManyReturned = "machines.returned"
 	NotifyExpiring     = "plane.expiring"
+	NotifyProblem      = "plane.problem"
+	NotifyResolved     = "plane.resolved"
+	NotifyTest         = "plane.test"
 )
 
 // Notification is the JSON document that the plane writes to the standard input of the program given with
@@ -39,6 +42,8 @@ type Notification struct {
 	Group *MachineGroup `json:"group,omitempty"`
 	// Expiry is set for NotifyExpiring. Machine is then empty.
 	Expiry *Expiry `json:"expiry,omitempty"`
+	// Kind is the kind of problem for NotifyProblem and NotifyResolved. Machine is then empty.
+	Kind string `json:"kind,omitempty"`
 }
 
 // MaxGroupNames limits MachineGroup.First.

@@ -52,7 +52,7 @@ type Facts struct {
 // Items returns what needs attention, causes before their effects. The result is never nil.
 func (f *Facts) Items() []Item {
 	items := []Item{}
-	for _, find := range []func() []Item{f.server, f.backups, f.team, f.machines, f.releases, f.orders, f.joining, f.rotations} {
+	for _, find := range []func() []Item{f.server, f.revived, f.team, f.machines, f.releases, f.orders, f.joining, f.rotations} {
 		items = append(items, find()...)
 	}
 	return items

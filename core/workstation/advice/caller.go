@@ -52,7 +52,6 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 // People who act somewhere else.
 const (
 	atMachine = "somebody at the machine"
-	atPlane   = "root on the plane's host"
 	atDepot   = "root on the depot's host"
 )
 

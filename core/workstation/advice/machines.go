@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/problem"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
@@ -46,38 +47,34 @@ func (f *Facts) subjectAt(place wire.MachinePlace) subject {
 	return m
 }
 
-// concernKind has the words for the state of a machine, the flags of fleet ls that list such machines, and the steps for one.
-type concernKind struct {
-	state  string
-	filter []string
-	steps  func(*Facts, subject) []remedy.Step
-}
-
-var concernKinds = map[string]concernKind{
-	wire.ConcernSilent:  {"silent", []string{"--lifecycle", "unknown"}, (*Facts).absent},
-	wire.ConcernDown:    {"not back from a shutdown", []string{"--lifecycle", "stopped"}, (*Facts).absent},
-	wire.ConcernNever:   {"never checked", []string{"--presence", "never"}, (*Facts).neverChecked},
-	wire.ConcernBlocked: {"blocked", []string{"--readiness", "blocked"}, (*Facts).blocked},
-	wire.ConcernClone:   {"possibly cloned", nil, (*Facts).cloned},
-	wire.ConcernVersion: {"with a failed version of the agent", []string{"--blocker", wire.CodeVersionFailed}, (*Facts).failedUpdate},
-	wire.ConcernHealth:  {"failing a health check", []string{"--blocker", wire.CodeHealthFailing}, (*Facts).unhealthy},
-	wire.ConcernDepot:   {"whose proxy refuses the depot", []string{"--blocker", wire.CodeDepotBlocked}, (*Facts).keptFromDepot},
-	wire.ConcernStuck:   {"with stuck orders", nil, (*Facts).stuck},
+// concernSteps has the steps for one machine with a concern. A kind without an entry only gets the command that lists its machines.
+var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
+	wire.ConcernSilent:  (*Facts).absent,
+	wire.ConcernDown:    (*Facts).absent,
+	wire.ConcernNever:   (*Facts).neverChecked,
+	wire.ConcernBlocked: (*Facts).blocked,
+	wire.ConcernClone:   (*Facts).cloned,
+	wire.ConcernVersion: (*Facts).failedUpdate,
+	wire.ConcernHealth:  (*Facts).unhealthy,
+	wire.ConcernDepot:   (*Facts).keptFromDepot,
+	wire.ConcernStuck:   (*Facts).stuck,
 }
 
 func (f *Facts) machines() (items []Item) {
 	for _, c := range Concerns(f.Overview) {
-		kind, known := concernKinds[c.Kind] // a newer plane can know more kinds
+		kind := cmp.Or(problem.Named(c.Kind).Machines, &problem.Machines{State: c.Kind}) // a newer plane can know more kinds
+		state := kind.State
 		if c.Kind == wire.ConcernHealth {
-			kind.state = cmp.Or(f.stoppedChecks(c), kind.state)
+			state = cmp.Or(f.stoppedChecks(c), state)
 		}
 		names := namesOf(c.First)
-		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, cmp.Or(kind.state, c.Kind), someNames(names, c.Count))}
-		if kind.filter != nil || !known || len(names) == 0 {
-			it.Steps = []remedy.Step{remedy.Look("", append([]string{"ls"}, kind.filter...)...)}
+		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, someNames(names, c.Count))}
+		hasSteps := concernSteps[c.Kind] != nil && len(names) > 0
+		if flags := kind.ListFlags(); flags != nil || !hasSteps {
+			it.Steps = []remedy.Step{remedy.Look("", append([]string{"ls"}, flags...)...)}
 		}
-		if known && len(names) > 0 {
-			it.Steps = append(it.Steps, f.stepsFor(c, kind)...)
+		if hasSteps {
+			it.Steps = append(it.Steps, f.stepsFor(c)...)
 		}
 		items = append(items, it)
 	}
@@ -109,7 +106,7 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 }
 
 // stepsFor prefers a machine that is present, because no command reaches the others.
-func (f *Facts) stepsFor(c wire.Concern, kind concernKind) []remedy.Step {
+func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	i := slices.IndexFunc(c.First, func(p wire.MachinePlace) bool { return f.Machines[p.ID].Presence == wire.Present })
 	m := f.subjectAt(c.First[max(i, 0)])
 	if reason := m.Lifecycle.Reason; reason != nil && *reason == wire.ReasonUninstall { // an older plane keeps its last blockers
@@ -120,7 +117,7 @@ func (f *Facts) stepsFor(c wire.Concern, kind concernKind) []remedy.Step {
 	if m.Presence == wire.Absent && c.Kind != wire.ConcernSilent && c.Kind != wire.ConcernDown {
 		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.id, m.who)}
 	}
-	return kind.steps(f, m)
+	return concernSteps[c.Kind](f, m)
 }
 
 // deletion names the machine by its ID, because a later machine can get the same name.

@@ -7,30 +7,35 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/problem"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// asPlane starts a command of planed under the account of its service.
-const asPlane = "runuser -u fleet -- planed "
-
 // FullDepot is the percentage from which the depot, or a share of it, needs attention.
 const FullDepot = 75
 
-func onPlaneHost(effect remedy.Effect, text, command string) remedy.Step {
-	return remedy.Step{Effect: effect, Text: text, Command: command, Who: atPlane}
+// declared returns the problems whose text and steps are in problem.Kinds.
+func (f *Facts) declared() (items []Item) {
+	for _, kind := range problem.Kinds {
+		teamKnowsMore := kind.Name == problem.KeyEnds && f.Team != nil
+		if kind.Machines != nil || kind.Detailed || teamKnowsMore {
+			continue
+		}
+		for _, p := range kind.Find(&f.Overview, f.Now) {
+			items = append(items, item(kind.Name, p.Summary, p.Steps...))
+		}
+	}
+	return items
 }
 
 // server returns what is wrong with the plane and the depot themselves.
 func (f *Facts) server() (items []Item) {
 	if f.ClockErr != nil {
 		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this computer is wrong, set its clock"),
-			onPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
+			problem.OnPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
-	if f.Overview.CannotWrite {
-		items = append(items, item("cannot_write", "the plane cannot write to its disk",
-			onPlaneHost(remedy.Looks, "to see why", asPlane+"status"), onPlaneHost(remedy.Fixes, "free or repair the disk; the plane then goes on by itself", "")))
-	}
+	items = append(items, f.declared()...)
 	items = append(items, f.depotSpace()...)
 	var tokens []Item // they come last, because every machine depends on a certificate
 	for _, e := range f.Overview.Expiring {
@@ -49,11 +54,11 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []remedy.Step{onPlaneHost(remedy.Fixes, "in a directory with root.key, which the account fleet must be able to read", asPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []remedy.Step{problem.OnPlaneHost(remedy.Fixes, "in a directory with root.key, which the account fleet must be able to read", problem.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
 	case wire.ExpiryRoot:
-		return []remedy.Step{onPlaneHost(remedy.Fixes, "make a new root, and give it to the machines", ""), remedy.Look("for the steps", "help", "rotate", "ca")}
+		return []remedy.Step{problem.OnPlaneHost(remedy.Fixes, "make a new root, and give it to the machines", ""), remedy.Look("for the steps", "help", "rotate", "ca")}
 	}
-	return []remedy.Step{onPlaneHost(remedy.Fixes, "after renewing the certificate's file", "systemctl reload planed")}
+	return []remedy.Step{problem.OnPlaneHost(remedy.Fixes, "after renewing the certificate's file", "systemctl reload planed")}
 }
 
 func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {

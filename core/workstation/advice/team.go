@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/problem"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
@@ -213,8 +214,8 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 		return remedy.Fix("to finish the removal", "team", "rm", word(key.Person), "--key", key.Fingerprint).By(f.Caller.admin())
 	}
 	if key.OnlyOwner {
-		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: atPlane, Destroys: "the access of all other keys and people to the plane",
-			Command: asPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
+		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: problem.PlaneAdmin, Destroys: "the access of all other keys and people to the plane",
+			Command: problem.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
 	}
 	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that person's logins, tokens and waiting orders")
 }

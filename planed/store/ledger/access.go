@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strconv"
 	"time"
@@ -124,4 +125,29 @@ func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
 		detail["until"] = wire.Time{Time: key.Until}.String()
 	}
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_limit", detail))
+}
+
+// ExpiringKeys implements store.Principals.
+func (s *Ledger) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error) {
+	return view(ctx, s, func(t Reader) (keys []wire.ExpiringKey, _ error) {
+		ends := map[string]time.Time{}
+		err := each(t, KeyLimits, func(fingerprint string, limit limitRecord) error {
+			if !limit.ended(now) && limit.ended(now.Add(wire.JobNotice)) {
+				ends[fingerprint] = limit.Until
+			}
+			return nil
+		})
+		for fingerprint, until := range ends {
+			key, _, keyErr := get[keyRecord](t, Keys, fingerprint)
+			person, _, personErr := get[personRecord](t, Persons, key.Person)
+			err = cmp.Or(err, keyErr, personErr)
+			if person.Role == wire.RoleLimited && !person.locked() {
+				keys = append(keys, wire.ExpiringKey{Person: key.Person, Until: wire.Time{Time: until}})
+			}
+		}
+		slices.SortFunc(keys, func(a, b wire.ExpiringKey) int {
+			return cmp.Or(a.Until.Compare(b.Until.Time), cmp.Compare(a.Person, b.Person))
+		})
+		return slices.Compact(keys), err
+	})
 }

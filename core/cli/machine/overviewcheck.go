@@ -1,0 +1,95 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/factory"
+)
+
+// The exit codes of a Nagios plugin: https://www.monitoring-plugins.org/doc/guidelines.html
+const (
+	checkOK = iota
+	checkWarning
+	checkCritical
+	checkUnknown
+)
+
+var checkWords = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
+
+// checkResult is what fleet overview --check reports.
+type checkResult struct {
+	status  int
+	summary string
+	items   []advice.Item // nil if fleet could not look for problems
+}
+
+func runCheck(ctx context.Context, c *command.Call) error {
+	if c.WantsJSON() {
+		return fault.Usagef("--check prints text, so it does not work with --json")
+	}
+	result, err := checkFleet(ctx, c)
+	if err != nil {
+		result = checkResult{status: checkUnknown, summary: err.Error()}
+		if fault.Of(err).Exit == fault.Unreachable {
+			result.status = checkCritical
+		}
+	}
+	for _, line := range result.lines() {
+		c.Stdout.Printf("%s\n", line)
+	}
+	if result.status == checkOK {
+		return nil
+	}
+	return &command.Exit{Status: result.status}
+}
+
+func checkFleet(ctx context.Context, c *command.Call) (checkResult, error) {
+	plane, client, err := factory.Of(c).Connect()
+	if err != nil {
+		return checkResult{}, err
+	}
+	s := &survey{call: c, plane: plane, client: client}
+	if err := s.gather(ctx, false); err != nil {
+		return checkResult{}, err
+	}
+	items := s.Items()
+	switch {
+	case len(items) > 0:
+		return worstOf(items), nil
+	case s.LacksTeam:
+		return checkResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")
+	}
+	return checkResult{checkOK, "nothing needs attention", items}, nil
+}
+
+func worstOf(items []advice.Item) checkResult {
+	result := checkResult{checkWarning, items[0].Problem, items}
+	if i := slices.IndexFunc(items, func(it advice.Item) bool { return problem.Named(it.Kind).Critical }); i >= 0 {
+		result = checkResult{checkCritical, items[i].Problem, items}
+	}
+	if len(items) > 1 {
+		result.summary += fmt.Sprintf(" (and %d more)", len(items)-1)
+	}
+	return result
+}
+
+// lines leaves out the steps, because Nagios takes all that follows a "|" for performance data.
+func (r checkResult) lines() []string {
+	plain := strings.NewReplacer("|", "/", "\n", " ").Replace
+	lines := []string{"FLEET " + checkWords[r.status] + " - " + plain(r.summary)}
+	if r.items != nil {
+		lines[0] += fmt.Sprintf(" | problems=%d", len(r.items))
+	}
+	for _, it := range r.items {
+		lines = append(lines, plain(it.Problem))
+	}
+	return lines
+}

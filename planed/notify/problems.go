@@ -1,0 +1,73 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// problemsEvery is how often the Notifier reads the overview, in rounds.
+	problemsEvery = 6
+	// resolvedAfter is how many rounds a problem must stay away, so that a disk near its limit is reported once.
+	resolvedAfter = 60
+)
+
+// reportProblems queues the start and the end of each problem whose kind has no events of its own.
+func (n *Notifier) reportProblems(ctx context.Context) error {
+	now := time.Now()
+	if now.Sub(n.problemsRead) < problemsEvery*n.Policy.MinGap() {
+		return nil
+	}
+	doc, err := n.Overview(ctx)
+	if err != nil {
+		return err
+	}
+	n.problemsRead = now
+	earlier := n.unsettled
+	n.unsettled = map[string]time.Time{}
+	isDue := func(key string, delay time.Duration) bool {
+		since := cmp.Or(earlier[key], now)
+		if now.Sub(since) >= delay && len(n.state.Outbox) < maxOutbox {
+			return true
+		}
+		n.unsettled[key] = since
+		return false
+	}
+
+	gone := maps.Clone(n.state.Problems)
+	for _, kind := range problem.Kinds {
+		if kind.Notice == problem.OwnEvents {
+			continue
+		}
+		for _, p := range kind.Find(&doc, now) {
+			key := kind.Name + "/" + p.Subject
+			delete(gone, key)
+			if n.state.Problems[key] == "" && isDue(key, kind.Delay+p.Delay) {
+				n.state.Problems[key] = p.Summary
+				n.enqueue(queued{Event: wire.NotifyProblem, At: now, Kind: kind.Name, Summary: p.Summary})
+			}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(gone)) {
+		if isDue(key, resolvedAfter*n.Policy.MinGap()) {
+			n.resolve(key, now)
+		}
+	}
+	return nil
+}
+
+func (n *Notifier) resolve(key string, now time.Time) {
+	kind, _, _ := strings.Cut(key, "/")
+	if problem.Named(kind).Notice == problem.StartAndEnd {
+		n.enqueue(queued{Event: wire.NotifyResolved, At: now, Kind: kind, Summary: "resolved: " + n.state.Problems[key]})
+	}
+	delete(n.state.Problems, key)
+	n.changed = true
+}
