@@ -187,6 +187,9 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 		must(add(day))
 	}
 	expect(Kept, "20")
+	if !must(os.Lstat(filepath.Join(d.Path, Latest))).Mode().IsRegular() {
+		t.Error("rsync -a would copy only a link")
+	}
 	must(add(1)) // the clock was set back
 	expect(Kept, "1")
 	for _, c := range []struct {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// Latest is the name of the link to the newest backup in a Dir.
+	// Latest is the name of a hard link to the newest backup in a Dir. Of a symbolic link, rsync -a would copy only the link.
 	Latest = "latest.backup"
 	// Kept is the number of backups in a Dir: a week of nights.
 	Kept = 7
@@ -58,13 +58,30 @@ func (d Dir) Add(now time.Time, write func(io.Writer) error) (string, error) {
 	if err := durable.Rename(partial, path); err != nil {
 		return "", err
 	}
-	if err := os.Symlink(name, partial); err != nil {
-		return "", err
+	if os.Link(path, partial) != nil { // some file systems have no hard links
+		if err := os.Symlink(name, partial); err != nil {
+			return "", err
+		}
 	}
 	if err := durable.Rename(partial, filepath.Join(d.Path, Latest)); err != nil {
 		return "", err
 	}
 	return path, d.prune()
+}
+
+// LatestName returns the name of the backup that Latest links to. It returns "" if Latest is missing, or is a person's own file.
+func (d Dir) LatestName() string {
+	latest, err := os.Stat(filepath.Join(d.Path, Latest))
+	if err != nil {
+		return ""
+	}
+	entries, _ := os.ReadDir(d.Path) // an unreadable directory has no such backup
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && e.Name() != Latest && os.SameFile(info, latest) {
+			return e.Name()
+		}
+	}
+	return ""
 }
 
 func (d Dir) fill(path string, write func(io.Writer) error) error {
@@ -109,7 +126,7 @@ func (d Dir) prune() error {
 			total += info.Size()
 		}
 	}
-	latest, _ := os.Readlink(filepath.Join(d.Path, Latest)) // without the link, the last name stays
+	latest := d.LatestName() // without the link, the last name stays
 	count := len(backups)
 	for _, old := range slices.DeleteFunc(backups, func(b os.FileInfo) bool { return b.Name() == latest }) {
 		free, err := d.Free(d.Path)

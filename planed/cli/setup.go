@@ -18,6 +18,8 @@ type setupOptions struct {
 	setup.Options
 	restore setup.RestoreOptions
 	unpack  string
+
+	webhookFile, passwordFile string
 }
 
 func setupCommand() *command.Command {
@@ -38,6 +40,9 @@ or to replace a program that it has copied.
 Until somebody has logged in, it takes a corrected --url, and replaces an invitation that has expired
 or is gone. A new invitation ends no key; after a theft, first run planed recover-owner --lock-others.
 
+With --webhook-file or --mail-to, the plane reports all that needs attention. setup sends a test
+message, and saves the settings only if that works. A later run without these flags keeps them.
+
 setup turns on the audit file and a nightly backup, and writes the recovery key that opens the
 backups. --restore verifies such a backup, and brings the server back with the same URLs and pins.
 It then serves only machines, until an administrator has run fleet login --invite-file with the
@@ -50,7 +55,7 @@ new invitation. Without a team, add --replay-audit or --accept-lost-deletions.`,
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation, also if somebody has logged in"),
 			command.String(&opts.RecoveryKey, "recovery-key", "", "`FILE` of the recovery key (default: fleet-recovery.key, beside the invitation)"),
 			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all later backups"),
-		).With(command.Flags{
+		).With(opts.notifyFlags().For("notifications")...).With(command.Flags{
 			command.String(&opts.restore.File, "restore", "", "bring the server back from the backup in `FILE`"),
 		}.With(opts.restoreFlags()...).For("a restore")...),
 		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
@@ -59,6 +64,9 @@ new invitation. Without a team, add --replay-audit or --accept-lost-deletions.`,
 
 func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err error) {
 	if err := opts.checkRestore(c); err != nil {
+		return err
+	}
+	if err := opts.readNotifySecrets(c); err != nil {
 		return err
 	}
 	if err := wire.CheckName(opts.Owner); err != nil && opts.Owner != "" {

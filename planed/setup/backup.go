@@ -38,6 +38,8 @@ type savedServer struct {
 	Depot    string          `json:"depot"` // its URL
 	Programs map[unit]string `json:"programs"`
 	Files    []hostFile      `json:"files"`
+	// Lacks has the paths that the options name, and that the backup does not have. An older planed ignores it.
+	Lacks []string `json:"lacks,omitempty"`
 }
 
 const savedFormat = 1
@@ -101,7 +103,7 @@ func (s *server) turnOnBackup(ctx context.Context) error {
 		return err
 	}
 	isDue := time.Since(last.At).Abs() > 24*time.Hour || last.BeforeRotation || !exists(filepath.Join(BackupDir, backup.Latest))
-	if isDue && !isRestored() {
+	if (isDue || s.backupIsOutdated) && !isRestored() {
 		if _, err := s.backUp(ctx); err != nil {
 			return fmt.Errorf("the plane and the depot run, but have no new backup: %w", err)
 		}
@@ -198,19 +200,26 @@ func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.
 	if err != nil {
 		return err
 	}
-	settings, err := saveHostFiles(ctx, w, settingsFiles(ctx), nil)
+	files, err := chooseHostFiles(ctx, options, plane)
 	if err != nil {
 		return err
 	}
-	named, err := saveHostFiles(ctx, w, options.files(), plane)
+	for _, path := range files.lacking {
+		s.Say("backup", "lacks %s, which the options name; keep a copy of your own", path)
+	}
+	settings, err := saveHostFiles(ctx, w, files.ofRoot, nil)
+	if err != nil {
+		return err
+	}
+	named, err := saveHostFiles(ctx, w, files.ofPlane, plane)
 	if err != nil {
 		return err
 	}
 	for i, f := range named {
-		named[i].ChosenByPlane = !slices.Contains(options.ofRoot().files(), f.Path)
+		named[i].ChosenByPlane = slices.Contains(options.files(), f.Path) && !slices.Contains(options.ofRoot().files(), f.Path)
 	}
 	programs := map[unit]string{planeUnit: planeUnit.program(ctx), depotUnit: depotUnit.program(ctx)}
-	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named)})
+	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named), files.lacking})
 	if err != nil {
 		return err
 	}

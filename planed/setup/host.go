@@ -46,6 +46,11 @@ func (u unit) property(ctx context.Context, name string) string {
 
 func (u unit) active(ctx context.Context) bool { return u.property(ctx, "ActiveState") == "active" }
 
+// text returns the unit's file and its drop-ins. It has the credentials, which property cannot print.
+func (u unit) text(ctx context.Context) (string, error) {
+	return run(ctx, "systemctl", "cat", string(u))
+}
+
 // control runs a verb of systemctl.
 func (u unit) control(ctx context.Context, verb string) error {
 	if _, err := run(ctx, "systemctl", verb, string(u)); err != nil {

@@ -62,6 +62,16 @@ func (o planeOptions) get(name string) string {
 	return cmp.Or(o.inCommandLine(name), setting(o.variables, variable), o.inConfig(name))
 }
 
+// environment returns the unit's variables as NAME=VALUE.
+func (o planeOptions) environment() (all []string) {
+	for line := range strings.Lines(o.variables) {
+		if name, _, found := strings.Cut(strings.TrimSpace(line), "="); found && !strings.ContainsAny(name, "#; ") {
+			all = append(all, name+"="+setting(o.variables, name))
+		}
+	}
+	return all
+}
+
 // inCommandLine takes a value up to the next flag, because systemd prints the words without their quotes.
 func (o planeOptions) inCommandLine(name string) string {
 	expanded := os.Expand(o.commandLine, func(variable string) string { return setting(o.variables, variable) })

@@ -33,3 +33,10 @@ func TestRootTakesNoPathFromFileThatOthersCanChange(t *testing.T) {
 		t.Errorf("a file in a closed directory gets the mode %o", got)
 	}
 }
+
+func TestUnitNamesSourcesOfCredentials(t *testing.T) {
+	const text = "LoadCredential=a:/old\nLoadCredential=\n#LoadCredential=b:/b\nLoadCredential = c:/etc/c\nLoadCredential=d\nLoadCredentialEncrypted=e:/e\n"
+	if got := credentialSources(text, "LoadCredential", "/store"); !slices.Equal(got, []string{"/etc/c", "/store/d"}) {
+		t.Errorf("got %q", got)
+	}
+}

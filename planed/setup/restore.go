@@ -124,6 +124,9 @@ func (r *restoration) open() (err error) {
 		return fmt.Errorf("cannot restore %s: %w", r.File, err)
 	}
 	r.Say("backup", "verified: %s as of %s", r.saved.Plane.URL, printable.Time(r.saved.At))
+	for _, path := range r.saved.Lacks {
+		r.Say("backup", "lacks %s, which the options name; the server may not start until you put it there", path)
+	}
 	return nil
 }
 
@@ -217,7 +220,7 @@ func (r *restoration) setUnusedAside(context.Context) error {
 		return nil
 	}
 	latest := filepath.Join(BackupDir, backup.Latest)
-	if _, err := os.Readlink(latest); err == nil { // the daily fetch must not replace a real backup with that plane's
+	if (backup.Dir{Path: BackupDir}).LatestName() != "" { // the daily fetch must not replace a real backup with that plane's
 		if err := durable.Remove(latest); err != nil {
 			return err
 		}

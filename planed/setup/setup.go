@@ -34,6 +34,7 @@ type Options struct {
 	NewInvitation  bool
 	RecoveryKey    string // the absolute path of its file
 	NewRecoveryKey bool
+	Notify         NotifyOptions
 	// Say reports a step when it is done.
 	Say func(subject, format string, args ...any)
 }
@@ -61,11 +62,13 @@ type server struct {
 	depotPin  string
 	sources   map[unit]string // the programs of the units that Run installs
 	isRestore bool
+	// backupIsOutdated means that this run has changed settings that a restore needs.
+	backupIsOutdated bool
 }
 
 // Run creates what is missing, and starts the services.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	if err := checkTypedURL(o.URL); err != nil {
+	if err := cmp.Or(o.Notify.check(), checkTypedURL(o.URL)); err != nil {
 		return nil, err
 	}
 	unlock, err := lockHost()
@@ -74,8 +77,8 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	defer unlock()
 	s := &server{Options: o, sources: map[unit]string{}}
-	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile,
-		s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx)
+	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile, s.checkNotifier,
+		s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.configureNotifier)
 	if err != nil {
 		return nil, err
 	}

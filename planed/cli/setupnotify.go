@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"errors"
+	"os"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+func (opts *setupOptions) notifyFlags() command.Flags {
+	return command.Flags{
+		command.String(&opts.webhookFile, "webhook-file", "", "post to the webhook whose URL is in `FILE`"),
+		command.String(&opts.Notify.To, "mail-to", "", "send mail to `ADDRESS`"),
+		command.String(&opts.Notify.From, "mail-from", "", "the sender's `ADDRESS` (default: that of --mail-to)"),
+		command.String(&opts.Notify.SMTP, "smtp", "", "`URL` of the mail server: smtps://HOST[:PORT] or smtp://HOST[:PORT]"),
+		command.String(&opts.Notify.User, "smtp-user", "", "log in to the mail server as `NAME` (default: the sender)"),
+		command.String(&opts.passwordFile, "smtp-password-file", "", "log in with the password in `FILE`; the server must offer TLS"),
+		command.Bool(&opts.Notify.Off, "no-notify", "remove these settings"),
+	}
+}
+
+func (opts *setupOptions) readNotifySecrets(c *command.Call) (err error) {
+	if given := c.FirstGiven(opts.notifyFlags()); given != "" && opts.restore.File != "" {
+		return fault.Usagef("--restore cannot be used with --%s", strings.TrimLeft(given, "-")).
+			WithHint("the backup has the settings for notifications; to change them, run planed setup after the restore")
+	}
+	if opts.Notify.Webhook, err = readSecretFlag("--webhook-file", opts.webhookFile); err != nil {
+		return err
+	}
+	opts.Notify.Password, err = readSecretFlag("--smtp-password-file", opts.passwordFile)
+	return err
+}
+
+// readSecretFlag keeps the path out of its errors, because a person may have typed the secret in its place.
+func readSecretFlag(flag, path string) (none secret.Text, _ error) {
+	if path == "" {
+		return none, nil
+	}
+	text, err := textfile.ReadFile(path, 8<<10)
+	if failed, ok := errors.AsType[*os.PathError](err); ok {
+		err = failed.Err
+	}
+	if err != nil {
+		return none, fault.Usagef("cannot read the file of %s: %s", flag, err).WithHint("write the secret to a file, and name that file")
+	}
+	value := strings.TrimSpace(string(text))
+	if value == "" {
+		return none, fault.Usagef("the file of %s is empty", flag)
+	}
+	return secret.Of(value), nil
+}

@@ -1,0 +1,177 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+//go:embed notify/*.sh
+var notifyScripts embed.FS
+
+const (
+	notifySettings = "/etc/fleet-notify/settings"
+	notifyNetrc    = "/etc/fleet-notify/netrc"
+	notifyDropIn   = "/etc/systemd/system/planed.service.d/setup-notify.conf" // it is read after an administrator's override.conf
+	notifyOn       = "# Written by planed setup.\n[Service]\nEnvironmentFile=" + notifySettings + "\n"
+)
+
+// checkNotifier comes before all changes.
+func (s *server) checkNotifier(ctx context.Context) error {
+	if !s.Notify.isOn() && !s.Notify.Off {
+		return nil
+	}
+	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isOn() {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "notifications need curl").WithHint("install the package curl, and run this command again")
+	}
+	options := planeOptions{commandLine: planeUnit.property(ctx, "ExecStart")}
+	if program := options.inCommandLine("notify"); program != "" {
+		return fault.New(fault.Refused, wire.CodeConflict, "the unit planed has --notify %s, which would override these settings", program).
+			WithHint("remove that flag with systemctl edit planed, and run this command again")
+	}
+	return nil
+}
+
+// configureNotifier replaces the settings only after they have delivered a test message.
+func (s *server) configureNotifier(ctx context.Context) error {
+	if s.Notify.Off {
+		return s.removeNotifier(ctx)
+	}
+	if !s.Notify.isOn() {
+		return nil
+	}
+	account, err := s.planeAccount(ctx)
+	if err != nil {
+		return err
+	}
+	program, err := installNotifyScript(s.Notify.script())
+	if err != nil {
+		return err
+	}
+	if err := s.sendTestMessage(ctx, account, program); err != nil {
+		return fault.Of(fmt.Errorf("cannot send the test message: %w", err)).
+			WithHint("the plane keeps its former settings; correct the new ones, and run this command again")
+	}
+	s.Say("notify", "sent a test message to %s", s.Notify.recipient())
+	if err := s.saveNotifier(ctx, account, program); err != nil {
+		return err
+	}
+	_, err = planeUnit.start(ctx)
+	return err
+}
+
+// saveNotifier stops the plane if its variables change.
+func (s *server) saveNotifier(ctx context.Context, account *syscall.Credential, program string) error {
+	settings := "# Written by planed setup.\nPLANED_NOTIFY=" + program + "\n"
+	for _, variable := range s.Notify.variables(notifyNetrc) {
+		settings += strings.Replace(variable, "=", "='", 1) + "'\n"
+	}
+	oldSettings, settingsErr := readFile(notifySettings)
+	oldNetrc, netrcErr := readFile(notifyNetrc)
+	if err := cmp.Or(settingsErr, netrcErr); err != nil {
+		return err
+	}
+	s.backupIsOutdated = settings != oldSettings || s.Notify.netrc() != oldNetrc
+	if err := s.putNetrc(ctx, account, notifyNetrc); err != nil {
+		return err
+	}
+	if settings != oldSettings {
+		if err := planeUnit.control(ctx, "stop"); err != nil {
+			return err
+		}
+		if err := putPublic(notifySettings, []byte(settings), 0o600); err != nil {
+			return err
+		}
+	}
+	return planeUnit.configure(ctx, notifyDropIn, notifyOn)
+}
+
+func (s *server) putNetrc(ctx context.Context, account *syscall.Credential, path string) error {
+	if s.Notify.Password.Empty() {
+		return removeIfPresent(path)
+	}
+	return hostFile{Path: path, Mode: 0o400, OfPlane: true}.place(ctx, []byte(s.Notify.netrc()), account)
+}
+
+func removeIfPresent(path string) error {
+	if !exists(path) {
+		return nil
+	}
+	return durable.Remove(path)
+}
+
+func (s *server) removeNotifier(ctx context.Context) error {
+	s.backupIsOutdated = exists(notifySettings)
+	if err := planeUnit.configure(ctx, notifyDropIn, ""); err != nil {
+		return err
+	}
+	if _, err := planeUnit.start(ctx); err != nil {
+		return err
+	}
+	if err := errors.Join(removeIfPresent(notifySettings), removeIfPresent(notifyNetrc)); err != nil {
+		return err
+	}
+	options, err := s.planeOptions(ctx)
+	if err != nil {
+		return err
+	}
+	if program := options.get("notify"); program != "" {
+		s.Say("notify", "the plane still runs %s, which your own options name", program)
+	} else {
+		s.Say("notify", "off")
+	}
+	return nil
+}
+
+// installNotifyScript returns the script's path. It prefers the package's copy, which upgrades keep up to date.
+func installNotifyScript(name string) (string, error) {
+	if packaged := "/usr/share/fleet/notify/" + name; exists(packaged) {
+		return packaged, nil
+	}
+	text, err := notifyScripts.ReadFile("notify/" + name)
+	if err != nil {
+		return "", err
+	}
+	path := "/usr/local/share/fleet/notify/" + name
+	return path, putPublic(path, text, 0o755)
+}
+
+// sendTestMessage runs the program with the plane's account and variables, which can name a proxy.
+func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credential, program string) error {
+	const netrc = notifyNetrc + ".test"
+	options, err := readPlaneOptions(ctx, account)
+	if err != nil {
+		return err
+	}
+	if err := s.putNetrc(ctx, account, netrc); err != nil {
+		return err
+	}
+	defer os.Remove(netrc)
+	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, At: wire.Time{Time: time.Now()}, Plane: s.plane.URL,
+		Summary: "this is a test message from " + s.plane.URL}
+	input, err := json.Marshal(doc)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, startWithin)
+	defer cancel()
+	cmd := commandAs(ctx, account, program)
+	cmd.Stdin = strings.NewReader(string(input) + "\n")
+	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + doc.Event, "FLEET_SUMMARY=" + doc.Summary}
+	cmd.Env = slices.Concat(cmd.Env, options.environment(), s.Notify.variables(netrc))
+	_, err = output(cmd)
+	return err
+}
