@@ -48,7 +48,8 @@ var hostileLines = map[string]string{
 	"admit":   "admit box --out $OUT|admit box --replace --out $OUT",
 	"approve": "approve abcd-efgh --yes|approve abcd-efgh --yes --name box --replace|approve --waiting", "deny": "deny abcd-efgh",
 	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@127.0.0.1 -p $PORT",
-	"overview": "overview", "ls": "ls|ls -o wide", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
+	"overview": "overview", "events": "events|events -o csv",
+	"ls": "ls|ls -o wide", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
 	"host ls": "host ls", "host export": "host export", "host unlink": "host unlink nobody", "host import": "host import",
 	"rotate": "rotate " + evilID, "rotate gate": "rotate gate --status", "rotate url": "rotate url --status", "rotate ca": "rotate ca --status",
 	"drill rotate": "drill rotate --timeout 1ms", "transfer": "transfer " + evilID + " --to mo", "delete": "delete " + evilID,
@@ -197,6 +198,7 @@ func hostileAnswers(agent bool) *http.ServeMux {
 	resolved := withSchema[wire.Resolved](wire.SchemaResolved)
 	resolved.Found[0].Word = evilID
 	on(wire.PathResolve, resolved)
+	on(wire.PathEvents, wire.Events{Schema: wire.SchemaEvents, Machines: 1, Events: []wire.Event{{Machine: evilID, Name: evil, Kind: evil, Detail: evil}}})
 	hostileBatches(mux)
 	on("GET "+wire.PathBatches+"/", filled[wire.Batch]())
 	on("POST "+wire.PathBatches+"/", wire.BatchCancelAnswer{})

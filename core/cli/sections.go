@@ -13,7 +13,7 @@ var sections = []struct {
 }{
 	{"Log in", []string{"login", "logout", "whoami"}},
 	{"Add and remove machines", []string{"install", "image", "approve", "deny", "admit", "label", "rename", "uninstall", "delete"}},
-	{"See their state", []string{"overview", "ls", "show", "checks", "logs", "wait", "web"}},
+	{"See their state", []string{"overview", "ls", "show", "events", "checks", "logs", "wait", "web"}},
 	{"Change them, also while they are away", []string{"run", "release", "order"}},
 	{"Work on them now", []string{"exec", "shell", "cp", "file", "forward", "sessions", "attach", "kill"}},
 	{"Look after their agents", []string{"update", "rollback", "rotate", "stop", "start", "restart", "drain", "undrain", "probe"}},

@@ -24,6 +24,7 @@ var limitedRoutes = map[string]string{
 	"GET " + wire.PathBatches + "/{submitter}/{id}":         wire.ScopeRead,
 	"POST " + wire.PathBatchLookup:                          wire.ScopeRead,
 	"GET " + wire.PathReleases:                              wire.ScopeRead,
+	"POST " + wire.PathEvents:                               wire.ScopeRead,
 	"POST " + wire.PathLogout:                               wire.ScopeRead,
 	"POST " + wire.PathWebLinks:                             wire.ScopeRead,
 	"POST " + wire.PathResolve:                              wire.ScopeRead,

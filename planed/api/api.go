@@ -272,7 +272,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	}
 	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
 	// Two POST requests are exempt too, because they are read-only.
-	onlyReads := rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathOrderSupport || rt.Path == wire.PathBatchLookup
+	onlyReads := rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathEvents || rt.Path == wire.PathOrderSupport || rt.Path == wire.PathBatchLookup
 	if !onlyReads && rt.Path != wire.PathLogout {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {

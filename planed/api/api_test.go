@@ -174,6 +174,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"GET /v1/names":                                read,
 		"GET /v1/labels":                               read,
 		"POST /v1/resolve":                             read,
+		"POST /v1/events":                              read,
 		"GET /v1/overview":                             read,
 		"POST /v1/uploads/logs":                        {"machine"},
 		"POST /v1/orders":                              order,
@@ -260,7 +261,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 // later.
 func TestTokensCannotCreateAnything(t *testing.T) { // R8
 	for _, rt := range Routes {
-		if rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Who.own() || rt.Who == Person || rt.Who == Owner {
+		if rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathEvents || rt.Who.own() || rt.Who == Person || rt.Who == Owner {
 			continue
 		}
 		// The exceptions below create nothing that gives access. That is true of orders too, because a machine runs

@@ -98,6 +98,7 @@ var Routes = []Route{
 	{"GET", wire.PathNames, Scoped, readScope, 0, (*API).names},
 	{"GET", wire.PathLabels, Scoped, readScope, 0, (*API).labels},
 	{"POST", wire.PathResolve, Scoped, readScope, resolveBody, body((*API).resolve)},
+	{"POST", wire.PathEvents, Scoped, readScope, adminBody, body((*API).events)},
 	{"GET", wire.PathOverview, Scoped, readScope, 0, (*API).overview},
 
 	{"GET", wire.PathRotations + "/{kind}", Scoped, readScope, 0, (*API).rotation},

@@ -354,6 +354,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	}
 	s.wg.Go(func() { s.guard.run(work) })
 	s.wg.Go(func() { s.pacer.Run(work) })
+	s.wg.Go(func() { s.recordOutages(work) })
 	s.wg.Go(func() { s.logExpiring(work) })
 	for _, e := range s.engines {
 		s.wg.Go(func() { e.Run(store.Urgent(work)) })

@@ -385,6 +385,7 @@ type Store interface {
 	Lists
 	Orders
 	Logs
+	Events
 	Principals
 	Persons
 	Enrollments

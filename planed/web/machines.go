@@ -146,5 +146,5 @@ func (p *Pages) machine(r *http.Request, _ visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return row.View(p.Policy, p.Store.Epoch(), p.Now()), nil
+	return p.withHistory(r.Context(), row)
 }

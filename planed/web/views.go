@@ -21,6 +21,7 @@ const (
 // functions are the helpers that templates can call.
 var functions = template.FuncMap{
 	"line":      printable.Line,
+	"fields":    strings.Fields,
 	"join":      strings.Join,
 	"size":      printable.Size,
 	"remedy":    func(remedy, machineID string) string { return fault.ExplainHost(fault.ForMachine(remedy, machineID)) },

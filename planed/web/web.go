@@ -72,6 +72,7 @@ type Store interface {
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
+	Events(ctx context.Context, machines []string, since, now time.Time) (wire.Events, error)
 	RotationState(ctx context.Context, kind string) (rotation.State, error)
 	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)

@@ -1,4 +1,4 @@
-// Package machine has the commands for the plane's records of machines: overview, ls, show, wait, rename, label,
+// Package machine has the commands for the plane's records of machines: overview, ls, show, events, wait, rename, label,
 // transfer and delete.
 package machine
 
@@ -11,6 +11,7 @@ import (
 func Commands(via reach.Reach) []*command.Command {
 	return []*command.Command{
 		deleteCommand(),
+		eventsCommand(),
 		labelCommand(via),
 		lsCommand(),
 		overviewCommand(),

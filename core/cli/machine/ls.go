@@ -131,10 +131,7 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 			return err
 		}
 	}
-	var source machineSource = filteredMachines{client: client, filter: filter}
-	if !words.OnlyPatterns() {
-		source = &namedMachines{client: client, words: words, except: filter.Except}
-	}
+	source := sourceOf(client, filter, words)
 	switch {
 	case opts.counts:
 		return printCounts(ctx, c, layout.columns, source)

@@ -131,6 +131,9 @@ func readinessCell(m wire.Machine) screen.Cell {
 	if r.State == wire.Ready && r.FailsHealthCheck() {
 		return screen.Cell{Text: wire.CodeHealthFailing, Shade: screen.Warning}
 	}
+	if r.State == wire.Ready && m.Presence == wire.Absent { // an old report must not look green
+		return screen.Cell{Text: view.ReadinessWords(r)}
+	}
 	return screen.Cell{Text: view.ReadinessWords(r), Shade: screen.ShadeOf(r.State)}
 }
 

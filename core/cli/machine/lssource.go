@@ -20,6 +20,14 @@ type machineSource interface {
 	eachPage(ctx context.Context, f func(page wire.Machines, memory int) error) error
 }
 
+// sourceOf takes the results of listFilter.
+func sourceOf(client *planeclient.Client, filter wire.MachineFilter, words fanout.Words) machineSource {
+	if words.OnlyPatterns() {
+		return filteredMachines{client: client, filter: filter}
+	}
+	return &namedMachines{client: client, words: words, except: filter.Except}
+}
+
 // filteredMachines fetches the machines that match the selector flags.
 type filteredMachines struct {
 	client *planeclient.Client

@@ -37,6 +37,8 @@ func complete(out any) bool {
 		return a.Schema == wire.SchemaWords
 	case *wire.Resolved:
 		return a.Schema == wire.SchemaResolved
+	case *wire.Events:
+		return a.Schema == wire.SchemaEvents
 	case *wire.Overview:
 		return a.Schema == wire.SchemaOverview
 	case *wire.Orders:

@@ -33,6 +33,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"probed":            wire.Probed{Schema: wire.SchemaProbed},
 		"machine":           wire.Machine{Schema: wire.SchemaMachine},
 		"dismissed":         wire.Dismissed{Schema: wire.SchemaDismissed},
+		"events":            wire.Events{Schema: wire.SchemaEvents},
 		"overview":          wire.Overview{Schema: wire.SchemaOverview},
 		"notification":      wire.Notification{Schema: wire.SchemaNotification},
 		"words":             wire.Words{Schema: wire.SchemaWords},

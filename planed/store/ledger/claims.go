@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/history"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
@@ -337,7 +338,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			}
 		}
 		if out.Changed && o.Ended() && (report.Facts != nil || report.Releases != nil) {
-			if err := t.hearResult(req.Machine, report); err != nil {
+			if err := t.hearResult(req.Machine, report, req.At); err != nil {
 				return out, err
 			}
 		}
@@ -376,14 +377,16 @@ func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
 }
 
 // hearResult stores the facts and the releases that came with a result.
-func (t *tx) hearResult(machine string, report *wire.OrderReport) error {
+func (t *tx) hearResult(machine string, report *wire.OrderReport, now time.Time) error {
 	r, err := t.Machine(machine)
 	if err != nil {
 		return err
 	}
+	before := history.ReportOf(r)
 	newFacts := r.HearFacts(report.Facts)
 	if r.HearReleases(report.Releases) || newFacts {
 		t.PutMachine(r)
+		t.recordReport(r, before, now)
 	}
 	return nil
 }

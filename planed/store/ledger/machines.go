@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/history"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
@@ -30,6 +31,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		}
 		check := c.Check
 		check.Late = t.Late(r.ID, c.Mark)
+		before := history.ReportOf(r)
 		heard := r.Hear(check, body)
 		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
@@ -38,6 +40,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		}
 		if heard.Changed {
 			t.PutMachine(r)
+			t.recordReport(r, before, c.At)
 		}
 		if !check.Late {
 			var trace Trace
@@ -238,6 +241,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)
+			t.Delete(Histories, []byte(id))
 			t.CountDeletion()
 		}
 		t.appendSigned(ch.By.Proof, events...)

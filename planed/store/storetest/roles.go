@@ -148,3 +148,19 @@ func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machi
 		}
 	}
 }
+
+func expiringKeys(t *testing.T, f Fixture) {
+	s := f.Open(t)
+	defer s.Close()
+	until := Base.AddDate(0, 0, 20)
+	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:restore", Owner: true}, At: Base, Name: "ci", Role: wire.RoleLimited,
+		Access: []store.AccessKey{{Fingerprint: "SHA256:ends", Key: "a", Until: until}, {Fingerprint: "SHA256:stays", Key: "b"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for day, want := range map[int]int{5: 0, 6: 1, 19: 1, 20: 0} {
+		if keys, err := s.ExpiringKeys(t.Context(), Base.AddDate(0, 0, day)); err != nil || len(keys) != want {
+			t.Errorf("day %d: got %v (%v), want %d keys", day, keys, err, want)
+		}
+	}
+}

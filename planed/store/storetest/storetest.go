@@ -57,6 +57,8 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"PendingRotationsAreCounted", rotationsUnderWay},
 		{"ParallelRequestsToRotateBecomeOne", askedAtOnce},
 		{"OnlyMatchingEchoClearsRequest", requests},
+		{"EventsAreRecordedOnceAndSurviveCrash", recordedEvents},
+		{"KeyIsListedInItsLastTwoWeeks", expiringKeys},
 		{"UploadClearsOnlyItsRequest", uploads},
 		{"UploadsHaveTheirOwnLimit", uploadLimit},
 		{"LaterRequestToProbeReplacesOpenOne", probeRequests},

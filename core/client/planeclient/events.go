@@ -1,0 +1,47 @@
+package planeclient
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Events returns the events of the plane and of the machines with these IDs that have not ended before "since".
+func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wire.Events, error) {
+	const eventBytes = 256 // the memory for an event, without its texts
+	all := wire.Events{Schema: wire.SchemaEvents, Machines: len(ids), Dropped: map[string]wire.Time{}, Events: []wire.Event{}}
+	memory := 0
+	for isFirst := true; isFirst || len(ids) > 0; isFirst = false {
+		asked := ids[:min(len(ids), wire.MaxPage)]
+		page, err := request[wire.Events](ctx, c, "POST", wire.PathEvents, wire.EventsRequest{Machines: asked, Since: wire.Time{Time: since}})
+		switch {
+		case fault.CodeOf(err) == wire.CodeNotFound:
+			return all, tooold.Plane("for events")
+		case err != nil:
+			return all, err
+		case page.Machines < min(1, len(asked)), page.Machines > len(asked):
+			return all, c.incomplete()
+		}
+		all.RecordedSince = page.RecordedSince
+		for _, id := range asked {
+			if until, dropped := page.Dropped[id]; dropped {
+				all.Dropped[id] = until
+			}
+		}
+		for _, e := range page.Events {
+			if isFirst || e.Machine != "" { // each page repeats the plane's events
+				all.Events = append(all.Events, e)
+				memory += eventBytes + len(e.Machine) + len(e.Name) + len(e.Kind) + len(e.Detail)
+			}
+		}
+		if err := checkMemory(memory, "select fewer machines, or a shorter time"); err != nil {
+			return all, err
+		}
+		ids = ids[page.Machines:]
+	}
+	all.Sort()
+	return all, nil
+}

@@ -1,0 +1,89 @@
+package history
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Report is the part of a machine's report whose changes are events.
+type Report struct {
+	agent    string
+	releases map[string]string // the versions, by name
+	periods  map[string]string // the details of the present states, by wire.Event.Kind
+}
+
+// ReportOf returns a copy of what the machine has last reported.
+func ReportOf(row *machine.Row) Report {
+	r := Report{agent: row.Told.Version, releases: map[string]string{}, periods: map[string]string{}}
+	for _, release := range row.Told.Releases {
+		r.releases[release.Name] = release.Version
+	}
+	add := func(kind, detail string) { r.periods[kind] = strings.TrimPrefix(r.periods[kind]+"; "+detail, "; ") }
+	for _, b := range row.Told.Blockers {
+		switch {
+		case b.Code == wire.CodeHealthFailing:
+			add(wire.EventUnhealthy, cmp.Or(strings.TrimPrefix(b.Detail, "the health check "), b.Code))
+		case b.Blocks():
+			add(wire.EventBlocked, b.Code)
+		}
+	}
+	return r
+}
+
+// Differs reports whether the change to a later report is an event.
+func (r Report) Differs(later Report) bool {
+	return r.agentChanges(later) || !maps.Equal(r.releases, later.releases) || !maps.Equal(r.periods, later.periods)
+}
+
+// agentChanges is false for a machine's first check.
+func (r Report) agentChanges(later Report) bool { return r.agent != "" && r.agent != later.agent }
+
+// DropStale removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
+// is unknown.
+func (l *Log) DropStale(present Report) {
+	l.Entries = slices.DeleteFunc(l.Entries, func(e Entry) bool {
+		return e.Open && e.Kind != wire.EventAbsent && present.periods[e.Kind] == ""
+	})
+}
+
+// RecordReport adds the differences between two reports.
+func (l *Log) RecordReport(before, after Report, now time.Time) {
+	at := now.Unix()
+	l.DropStale(before)
+	if before.agentChanges(after) {
+		l.add(Entry{Kind: wire.EventAgent, At: at, Detail: after.agent + ", was " + before.agent})
+	}
+	names := maps.Clone(before.releases)
+	maps.Copy(names, after.releases)
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if before.releases[name] != after.releases[name] {
+			l.add(Entry{Kind: wire.EventRelease, At: at, Detail: describeVersion(name, before.releases[name], after.releases[name])})
+		}
+	}
+	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
+		detail := after.periods[kind]
+		if detail == before.periods[kind] {
+			continue
+		}
+		l.end(kind, at)
+		if detail != "" {
+			l.add(Entry{Kind: kind, Open: true, At: at, Detail: detail})
+		}
+	}
+}
+
+func describeVersion(name, before, after string) string {
+	switch {
+	case before == "":
+		return name + "=" + after
+	case after == "":
+		return name + " removed, was " + before
+	}
+	return name + "=" + after + ", was " + before
+}

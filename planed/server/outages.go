@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/history"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/replica"
+	"fleet.example/fleet/planed/store"
+)
+
+// outageRecorder records the absences of machines and the outages of the plane. No request announces them, so it polls the index.
+// A round without a change writes nothing.
+type outageRecorder struct {
+	store  store.Store
+	policy machine.Policy
+	epoch  *machine.Epoch       // the last one that was recorded
+	absent map[string]time.Time // a cache of store.Events.OpenAbsences; nil until it is loaded
+}
+
+// period is the time between two rounds, and the shortest outage of the plane that is recorded.
+func (r *outageRecorder) period() time.Duration { return 3 * r.policy.MinGap() }
+
+// recordOutages runs until ctx ends. Among replicas, only the leader records.
+func (s *Server) recordOutages(ctx context.Context) {
+	hold := func(context.Context) int64 { return 1 }
+	if s.replica != nil {
+		hold = (&replica.Duty{Member: &s.replica.Member, Name: "events"}).Hold
+	}
+	r := outageRecorder{store: s.store, policy: s.opts.Policy}
+	var lastTerm int64
+	for {
+		term := hold(ctx)
+		if term != lastTerm {
+			lastTerm = term
+			r.absent = nil
+		}
+		if term != 0 {
+			if err := r.round(ctx); err != nil && ctx.Err() == nil {
+				s.opts.Log.Warn("cannot record events", "error", err.Error())
+				r.absent = nil
+			}
+		}
+		if !rest(ctx, r.period()) {
+			return
+		}
+	}
+}
+
+func (r *outageRecorder) round(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	if err := r.recordPlane(ctx); err != nil {
+		return err
+	}
+	changed, err := r.findChanges(ctx)
+	if err != nil {
+		return err
+	}
+	for group := range slices.Chunk(changed, 200) {
+		if err := r.recordMachines(ctx, group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *outageRecorder) recordPlane(ctx context.Context) error {
+	epoch := r.store.Epoch()
+	if r.epoch != nil && r.epoch.Opened.Equal(epoch.Opened) {
+		return nil
+	}
+	var outage machine.Epoch
+	if epoch.Opened.Sub(epoch.Alive) >= r.period() {
+		outage = epoch
+	}
+	if err := r.store.RecordStart(ctx, outage, time.Now()); err != nil {
+		return err
+	}
+	r.epoch = &epoch
+	return nil
+}
+
+// findChanges returns the machines whose presence may differ from their history.
+func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.MachinePlace, err error) {
+	isFirst := r.absent == nil // a machine can have returned and left again while nobody recorded
+	if isFirst {
+		if r.absent, err = r.store.OpenAbsences(ctx); err != nil {
+			return nil, err
+		}
+	}
+	absent, err := r.store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: r.policy, Now: time.Now()}, wire.MachinePlace{}, math.MaxInt)
+	if err != nil {
+		return nil, err
+	}
+	returned := maps.Clone(r.absent)
+	for _, m := range absent {
+		if isFirst || r.absent[m.ID].IsZero() {
+			changed = append(changed, m)
+		}
+		delete(returned, m.ID)
+	}
+	for id := range returned {
+		changed = append(changed, wire.MachinePlace{ID: id})
+	}
+	return changed, nil
+}
+
+// recordMachines leaves r.absent invalid if it fails.
+func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.MachinePlace) error {
+	recorded := map[string]time.Time{}
+	for _, m := range group {
+		recorded[m.ID] = r.absent[m.ID]
+		delete(r.absent, m.ID)
+	}
+	var seen []history.Presence
+	err := r.store.ReadMachines(ctx, store.Selection{}, group, func(row *machine.Row) error {
+		presence, _ := r.policy.For(row.Told.Interval).Presence(row.LastCheck, time.Now(), r.store.Epoch())
+		isRecorded := recorded[row.ID].Unix() == row.LastCheck.Unix()
+		if isRecorded || presence == wire.Absent {
+			r.absent[row.ID] = row.LastCheck
+		}
+		if !isRecorded {
+			seen = append(seen, history.Presence{Machine: row.ID, Absent: presence == wire.Absent, LastCheck: row.LastCheck, Reason: row.Told.Reason})
+		}
+		return nil
+	})
+	if err != nil || len(seen) == 0 {
+		return err
+	}
+	return r.store.RecordPresence(ctx, seen)
+}
