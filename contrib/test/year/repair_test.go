@@ -153,3 +153,16 @@ func TestFormerPilotThatHasGoneBackNeedsNoAttention(t *testing.T) { // R53
 		w.requireContent(mo)
 	})
 }
+
+func TestJobCannotRepeatVersionThatItsCanaryHasLeft(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		w.jobComes()
+		ci := w.anyone(job)
+		w.switchOff(w.machines[1])
+		w.switchOff(w.machines[2])
+		broken := w.publication(ci, &version{release: logger, name: "next" + brokenSuffix, selectors: []string{allLoggers}})
+		w.exits(fault.Partial, ci, broken)
+		w.exits(0, dana, "fleet release back logger "+w.machines[0].name)
+		w.requireNoOrders(fault.Refused, ci, broken, "dana has taken back")
+	})
+}

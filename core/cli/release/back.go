@@ -77,7 +77,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err != nil {
 		return err
 	}
-	mark := rollback.To.Mark()
+	mark := cmp.Or(plan.Restores, rollback.To.Mark())
 	what := fmt.Sprintf("%s again, for %s", mark, plan.For)
 	head := headline{mark, "would publish " + what, "publishing " + what}
 	if !plan.Has(release.Installs, release.Skipped) {

@@ -30,9 +30,17 @@ func (r *Release) abortedBy(rollback *Revision) *Revision {
 	return nil
 }
 
-// isRolledBack reports whether a version is aborted, and its rollback is good.
+// isRolledBack reports whether a version is aborted, and its rollback is good or has needed no order.
 func (r *Release) isRolledBack(bad *Revision) bool {
-	return bad.isAborted() && slices.ContainsFunc(r.revisions, func(v *Revision) bool { return v.Aborts == bad.Number && isGood(v) })
+	switch {
+	case !bad.isAborted():
+		return false
+	case slices.ContainsFunc(r.revisions, func(v *Revision) bool { return v.Aborts == bad.Number && isGood(v) }):
+		return true
+	case bad.body == nil, slices.ContainsFunc(r.machines, func(m *machine) bool { return len(m.waitingForVersion(bad)) > 0 }):
+		return false
+	}
+	return len(r.toRollBack(Rollback{from: bad, For: r.ringOf(bad)})) == 0
 }
 
 // machinesOf returns the machines of a selection that is known to be valid.
@@ -89,8 +97,11 @@ func (r *Release) needsRollback(m *machine, bad, target *Revision) bool {
 		}
 	}
 	mayBeForgotten := bad.batch == nil || r.rights.now.Sub(time.UnixMilli(bad.Number)) > orderLife
+	hasResult := slices.ContainsFunc(bad.signed, func(result signedResult) bool { return result.Machine == m.ID })
 	switch {
 	case m.has(r.Name).Number > wanted:
+		return true
+	case hasResult && bad.Mark().Number > wanted: // a late check can still report the earlier version
 		return true
 	case m.orderFor(bad) == nil && mayBeForgotten: // the plane cannot show that the machine never began
 		return true

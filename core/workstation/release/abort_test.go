@@ -19,6 +19,7 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		"its order was cancelled":       {1, "3 cancelled", nil, false},
 		"it never had an order":         {1, "", nil, false},
 		"it has claimed its order":      {1, "3 claimed", claimed, true},
+		"it has signed a result":        {1, "", func(r *Release, _ *wire.OrderRecord) { r.latest().signed = results{{Machine: "kiosk"}} }, true},
 		"it has the bad version":        {3, "", nil, true},
 		"a restore hides what it did":   {1, "3 cancelled", func(_ *Release, o *wire.OrderRecord) { o.Code = wire.OrderPlaneRestored }, true},
 		"a retry hides what it did":     {1, "3 waiting", func(_ *Release, o *wire.OrderRecord) { o.ID += ".r1" }, true},
@@ -95,6 +96,16 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 		}
 		if got := namesOf(r.machinesOf(rollback.For)); got != c.want || rollback.To.Version != "v1" || r.doubtSecondRollback(rollback) == "" {
 			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, r.doubtSecondRollback(rollback))
+		}
+	}
+}
+
+func TestRollbackOfPilotsAndTheirPromotionIsNoAbort(t *testing.T) { // R53
+	for _, pilots := range []string{"ring=beta", "role=kiosk,site=north"} {
+		r := ringRelease("v1 good role=kiosk", "v2 good "+pilots, "v2 failed role=kiosk promotion")
+		rollback, err := r.ChooseRollback(&Selection{})
+		if err != nil || r.canAbort(rollback) {
+			t.Errorf("%s would keep v2: %v", pilots, err)
 		}
 	}
 }

@@ -16,7 +16,10 @@ func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, win
 	if err != nil {
 		return nil, err
 	}
-	plan := &Plan{Version: orders.Version, For: orders.For, Outcomes: orders.Outcomes}
+	plan := &Plan{Version: orders.Version, For: orders.For, Restores: orders.Restores, Outcomes: orders.Outcomes}
+	if r.isRolledBack(rollback.from) {
+		plan.Warnings = append(plan.Warnings, rollback.from.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
+	}
 	for _, m := range plan.unlisted(r.machinesOf(rollback.For)) {
 		plan.addCancellations(m, m.waitingForVersion(rollback.from))
 	}
@@ -53,6 +56,9 @@ func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, 
 	sparesSome := len(machines) < len(r.machinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.For = rollback.For.limitedTo(machines)
+		if own, err := r.before(rollback.from, machines); err == nil { // the spared machines may have an earlier version
+			rollback.To = own
+		}
 	}
 	return b.planReturn(ctx, r, rollback, window, aborts)
 }
@@ -60,7 +66,7 @@ func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, 
 // stopRollout makes sure that no further machine of a rollback begins the bad version.
 func (b *Book) stopRollout(ctx context.Context, r *Release, rollback Rollback) error {
 	bad := rollback.from
-	if r.coversRing(rollback) {
+	if bad.hasEnded() || r.coversRing(rollback) {
 		if err := b.endVersion(ctx, r, bad); err != nil {
 			return err
 		}

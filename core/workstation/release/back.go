@@ -102,6 +102,7 @@ func (r *Release) narrowBack(typed Selection) (from *Revision, _ Selection, _ er
 	machines := keep(chosen, func(m *machine) bool { return all.assign(m).latest != nil })
 	var parts []Selection
 	blamesTarget := r.blamesTarget(machines)
+	rolledBack := slices.DeleteFunc(r.candidates(), func(v *Revision) bool { return !r.isRolledBack(v) })
 	for _, m := range machines {
 		leaves := all.assign(m).latest
 		repeatsBack := r.hasLostBack(m, all.assign(m).target)
@@ -112,7 +113,7 @@ func (r *Release) narrowBack(typed Selection) (from *Revision, _ Selection, _ er
 			return nil, typed, leaves.unreadable
 		}
 		parts = anyOf(append(parts, leaves.Selection().parts()...)).parts()
-		if target := all.assign(m).target; target != nil && r.isRolledBack(leaves) {
+		if target := all.assign(m).target; target != nil && slices.Contains(rolledBack, leaves) {
 			leaves = target // the machine needed no order in that rollback
 		}
 		if has := r.revision(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
@@ -126,6 +127,9 @@ func (r *Release) narrowBack(typed Selection) (from *Revision, _ Selection, _ er
 		if from != nil && from.Mark() != leaves.Mark() && !from.restores(leaves) {
 			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].label(), from.Version, m.label(), leaves.Version).
 				WithSteps(remedy.Look("select the machines of one version; to see them", "release", "ls", r.Name))
+		}
+		if from != nil && isGood(from) && from.Mark() == leaves.Mark() {
+			continue // aborting a promotion would leave the version on its pilots
 		}
 		from = leaves
 	}
@@ -242,5 +246,10 @@ func (b *Book) planReturn(ctx context.Context, r *Release, rollback Rollback, wi
 	if err := b.sender.chooseWindow(d, window); err != nil {
 		return nil, err
 	}
-	return b.sender.planRevision(ctx, r, d)
+	plan, err := b.sender.planRevision(ctx, r, d)
+	if err != nil {
+		return nil, err
+	}
+	plan.Restores = previous.Mark()
+	return plan, nil
 }

@@ -17,6 +17,7 @@ import (
 type Plan struct {
 	Version  wire.ReleaseMark // a sync's plan has only the name
 	For      Selection        // of the revision that the plan stores, if any
+	Restores wire.ReleaseMark // the earlier version that a rollback publishes again, if any
 	Outcomes []Outcome
 	Warnings []string
 	// Doubt says why the person may not have meant this plan, or is empty. A command then asks at a terminal, and
