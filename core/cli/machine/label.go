@@ -60,14 +60,17 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
+	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
 	if selection.DryRun {
 		catchUp.Assumed = &req
 		for _, m := range machines {
 			catchUp.Add(m.ID)
 		}
+		catchUp.Leave(ctx, c, via)
+		selection.Spec.Previews = true
+		return selection.Each(ctx, c, machines, l.previewOne, nil)
 	}
 	defer catchUp.Leave(ctx, c, via)
-	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
 	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
 	offerErr := teamcall.OfferLabels(ctx, c, plane, l.earlier, !selection.Confirmed)
 	return cmp.Or(labelErr, offerErr)
@@ -117,6 +120,15 @@ func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) erro
 	defer l.mu.Unlock()
 	l.earlier = append(l.earlier, team.NewLabelDispute(operator.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
 	return nil
+}
+
+func (l *labelling) previewOne(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
+	const words = "would label"
+	show := func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", one.Label(), words)
+		return err
+	}
+	return fanout.Outcome{Words: words, Changes: l.catchUp.Changes(one.ID), Show: show}, nil
 }
 
 func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

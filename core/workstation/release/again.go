@@ -31,12 +31,9 @@ func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
 			return err
 		}
 	}
-	for _, m := range machines { // cancel the waiting orders, which have the old entries
+	for _, m := range machines {
 		if m.lost {
 			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.label(), view.Clean(m.has.String()))
-		}
-		if err := b.withdraw(ctx, m.machine, m.waitingFor(r.Name)); err != nil {
-			return err
 		}
 	}
 	return nil

@@ -71,11 +71,7 @@ func (s *syncRun) planLeaving(ctx context.Context) error {
 		if all := r.candidates(); all.assign(&atPlane) != all.assign(d.machine) {
 			continue // a colleague may have changed the entry, and this computer lacks the change
 		}
-		if len(d.cancels) > 0 {
-			s.departures = append(s.departures, d)
-			s.plan.addCancellations(d.machine, d.cancels)
-			d.assumeCancelled(d.cancels...)
-		}
+		s.planCancelling(d.machine, d.cancels)
 		switch number := d.has(r.Name).Number; {
 		case d.forgets && d.report.Rings && r.planeHasRings:
 			forgetting[number] = append(forgetting[number], d.machine)

@@ -30,6 +30,7 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) ([]Step, erro
 	s := b.newSyncRun(r, opts)
 	problem := s.planLeaving(ctx)
 	if problem == nil {
+		s.planReplacing()
 		problem = s.planCatchUp(ctx)
 	}
 	s.addRest()
@@ -55,6 +56,26 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) ([]Step, erro
 		b.shelf.pruneIfDue(ctx, r)
 	}
 	return steps, err
+}
+
+// planCancelling adds the cancellation of waiting orders. The rest of the plan renews those that the machine still needs.
+func (s *syncRun) planCancelling(m *machine, orders []wire.OrderRecord) {
+	if len(orders) == 0 {
+		return
+	}
+	s.departures = append(s.departures, departure{machine: m, cancels: orders})
+	s.plan.addCancellations(m, orders)
+	m.assumeCancelled(orders...)
+}
+
+// planReplacing cancels the waiting orders of the machines of --again, which have the old entries.
+func (s *syncRun) planReplacing() {
+	if s.opts.Again == nil {
+		return
+	}
+	for _, m := range keep(s.release.machines, s.opts.concerns) {
+		s.planCancelling(m, m.waitingFor(s.release.Name))
+	}
 }
 
 // planCatchUp adds the orders that machines lack.

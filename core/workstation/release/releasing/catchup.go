@@ -30,6 +30,7 @@ type CatchUp struct {
 
 	mu       sync.Mutex
 	machines map[string]bool
+	changes  map[string][]wire.FieldChange // by the ID of the machine
 }
 
 // Add notes the ID of a machine for Leave. It is safe for concurrent use.
@@ -106,9 +107,29 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	}
 	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Assumed}
 	if o.ShowsPlan {
-		opts.Show = func(plan *release.Plan) { ShowSync(c, plan, dryRun) }
+		opts.Show = func(plan *release.Plan) {
+			ShowSync(c, plan, dryRun)
+			o.addChanges(plan)
+		}
 	}
 	return b.Sync(ctx, opts)
+}
+
+// Changes returns what the plans of Leave do to the machine with this ID. It needs ShowsPlan.
+func (o *CatchUp) Changes(machine string) []wire.FieldChange { return o.changes[machine] }
+
+func (o *CatchUp) addChanges(plan *release.Plan) {
+	if o.changes == nil {
+		o.changes = map[string][]wire.FieldChange{}
+	}
+	for _, one := range plan.Outcomes {
+		switch one.Action {
+		case release.Installs, release.Leaves:
+			o.changes[one.ID] = append(o.changes[one.ID], wire.FieldChange{Field: "release." + plan.Version.Name, From: one.From, To: one.To})
+		case release.CancelsOrder:
+			o.changes[one.ID] = append(o.changes[one.ID], wire.FieldChange{Field: "order." + plan.Version.Name, From: one.To})
+		}
+	}
 }
 
 // Noting says how NoteSteps describes the steps.
