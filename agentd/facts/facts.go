@@ -1,4 +1,4 @@
-// Package facts collects what the machine reports about itself: its distribution, kernel, host name and boot time,
+// Package facts collects what the machine reports about itself: its distribution, kernel, host name, time zone and boot time,
 // whether a reboot is due, and the K=V lines in a directory. It must not know the plane or the orders.
 //
 // A check uses the cached facts, so a hung disk never delays it (R17). While nothing changes on the machine, the
@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -82,6 +83,7 @@ func (r *Reader) Read() {
 	facts[wire.FactRebootDue] = rebootDue(release)
 	facts[wire.FactHostname], _ = os.Hostname()
 	facts[wire.FactBootTime] = r.steadyBoot(bootTime())
+	facts[wire.FactUTCOffset] = time.Now().In(clock.Zone()).Format(wire.UTCOffsetLayout)
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	r.last.Store(&facts)
 }

@@ -27,7 +27,7 @@ func (r *Runner) checkWindow(o *wire.Order) error {
 func (r *Runner) dayShift() (shift time.Duration, changed bool) {
 	_, zone := r.localNow().Zone()
 	now := r.clocks()
-	shift = (now.Machine.Sub(now.Plane).Round(time.Second) + time.Duration(zone)*time.Second) % (24 * time.Hour)
+	shift = (now.Machine.Sub(now.Plane).Round(time.Second) + time.Duration(zone)*time.Second) % (7 * 24 * time.Hour)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if (shift - r.toldShift).Abs() < clockMatters {

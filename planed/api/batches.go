@@ -245,12 +245,17 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 		}
 	}
 	lacking := map[string][]string{}
+	out := wire.OrderSupport{UTCOffsets: map[string][]string{}}
 	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
 			return err
 		}
 		for _, id := range part {
+			if r := rows[id]; r != nil && r.Told.Facts[wire.FactUTCOffset] != "" {
+				offset := r.Told.Facts[wire.FactUTCOffset]
+				out.UTCOffsets[offset] = append(out.UTCOffsets[offset], id)
+			}
 			for _, feature := range wire.OrderFeatures {
 				if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, feature) {
 					lacking[feature] = append(lacking[feature], id)
@@ -258,7 +263,6 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			}
 		}
 	}
-	var out wire.OrderSupport
 	for _, feature := range wire.OrderFeatures {
 		if !a.hidesFeature(feature) {
 			out.SetLacking(feature, lacking[feature])

@@ -46,8 +46,11 @@ func holdsBack(reason string, t Terms) bool {
 // Expired reports whether the order is waiting and can no longer be handed out.
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
-// early reports whether the order waits for its earliest start, or for its window.
-func (e *Entry) early(now time.Time) bool {
+// early reports whether the order waits for its own time, or for the time of an earlier release.
+func (e *Entry) early(now time.Time) bool { return e.AwaitsEarlier || e.beforeItsTime(now) }
+
+// beforeItsTime reports whether the order waits for its earliest start, or for its window.
+func (e *Entry) beforeItsTime(now time.Time) bool {
 	return !e.Claimed && (now.Before(e.Terms.NotBefore) || e.Terms.Window.opensIn(now) > 0)
 }
 
@@ -75,7 +78,8 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that runs in turn starts only if no order is before it and none runs.
 //   - An order that repairs waits for no other order, and holds none back. A meeting is such an order, and no blocker
 //     holds it either.
-//   - An order whose time has not come holds none back. Neither does one that waits for a later version (see Arrange).
+//   - An order whose time has not come holds none back, except as in keepFirstSequence. Neither does one
+//     that waits for a later version (see Arrange).
 func Next(queue []Entry, c Claim, now time.Time) int {
 	busy := map[Digest]bool{}
 	for _, d := range c.Busy {

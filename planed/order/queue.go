@@ -35,9 +35,10 @@ type Entry struct {
 	Lively bool   // see Batch.Lively
 	Seats  int    // see Batch.Seats
 	Merit  Merit  // see Batch.Merit
-	// Arrange sets the last two fields.
-	Replaced bool   // the order must be cancelled for a later version
-	Turn     uint64 // if it is not 0, it takes the place of Number in the line
+	// Arrange sets the last three fields.
+	AwaitsEarlier bool   // see keepFirstSequence
+	Replaced      bool   // the order must be cancelled for a later version
+	Turn          uint64 // if it is not 0, it takes the place of Number in the line
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the

@@ -228,6 +228,30 @@ func Arrange(queue []Entry, now time.Time) {
 	if len(byName) > 1 {
 		lineUp(queue)
 	}
+	keepFirstSequence(queue, now)
+}
+
+// keepFirstSequence makes a machine's first installation of a release wait for the window or the start of the earlier
+// releases that the machine lacks too. Like those, it holds up no other order meanwhile.
+func keepFirstSequence(queue []Entry, now time.Time) {
+	var delayed []*Entry
+	for i := range queue {
+		if e := &queue[i]; e.installsFirst() && e.beforeItsTime(now) && !e.Expired(now) && !e.Closed && !e.superseded() {
+			delayed = append(delayed, e)
+		}
+	}
+	for i := range queue {
+		e := &queue[i]
+		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
+			isEarlier := other.Terms.Release.Name != e.Terms.Release.Name && other.Terms.ReleaseSince < e.Terms.ReleaseSince
+			return isEarlier && canSwap(other, e)
+		})
+	}
+}
+
+// installsFirst reports whether the order waits to give its machine the first version of a release.
+func (e *Entry) installsFirst() bool {
+	return !e.Claimed && e.Terms.Release != nil && !e.Terms.Release.Removes() && !e.Terms.HadRelease
 }
 
 // supersede handles the orders of one release.

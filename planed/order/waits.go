@@ -37,6 +37,7 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 		}
 		holds = ""
 	}
+	keepFirstSequence(queue, now) // a window may have moved
 	return changed
 }
 
@@ -95,8 +96,11 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	}
 	if !e.Claimed && now.Before(e.Terms.NotBefore) {
 		o.Waits = append(o.Waits, wire.OrderNotBefore)
-	} else if e.early(now) && !e.Terms.Window.unknown() {
+	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
+	}
+	if e.AwaitsEarlier {
+		o.Waits = append(o.Waits, wire.OrderWaitsSequence)
 	}
 	if e.Gate != "" {
 		o.Waits = append(o.Waits, e.Gate)
@@ -157,7 +161,8 @@ func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return o.Code == wire.OrderSurvivors || o.downloads() && o.Terms.Window.longClosed(now)
 	}
-	return o.StateAt(now) == wire.OrderWaiting && now.Sub(Later(o.SubmittedAt, o.Terms.NotBefore)) >= o.Terms.Window.stuckAfter()
+	since := Later(o.SubmittedAt, o.Terms.NotBefore)
+	return o.StateAt(now) == wire.OrderWaiting && now.Sub(since) >= o.Terms.Window.stuckAfter(since)
 }
 
 // Stuck reports whether the order needs a person's attention: see wire.Overview.StuckOrders. An order that its batch
@@ -169,6 +174,6 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return true
 	}
-	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease}
+	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

@@ -28,7 +28,12 @@ func (w Window) opensIn(now time.Time) time.Duration {
 	if w.unknown() {
 		return Every
 	}
-	return w.Daily.OpensIn(now.UTC().Add(time.Duration(w.ShiftS) * time.Second))
+	return w.Daily.OpensIn(w.local(now))
+}
+
+// local returns what the machine's clock shows at a time.
+func (w Window) local(at time.Time) time.Time {
+	return at.UTC().Add(time.Duration(w.ShiftS) * time.Second)
 }
 
 // after returns the window with what a claim has said.
@@ -39,12 +44,19 @@ func (w Window) after(c Claim) Window {
 	return Window{Daily: w.Daily, ShiftS: c.DayShiftS, Known: true}
 }
 
-// stuckAfter returns how long an order may wait before it needs attention.
-func (w Window) stuckAfter() time.Duration {
+// stuckAfter returns how long an order may wait from a time on, before it needs attention.
+func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 	if w.Daily.IsZero() {
 		return wire.StuckAfter
 	}
-	return missedWindows * 24 * time.Hour
+	start := w.local(since)
+	if w.Daily.Open(start) { // the rest of this opening may be too short
+		wait = w.Daily.ClosesIn(start)
+	}
+	for range missedWindows {
+		wait += w.Daily.ClosesIn(start.Add(wait))
+	}
+	return wait
 }
 
 // longClosed reports whether the window closed wire.StuckAfter ago. An order that is still in its download then holds up its

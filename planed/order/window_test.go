@@ -26,3 +26,42 @@ func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
 		}
 	}
 }
+
+func TestOrderIsStuckAfterThreeSundays(t *testing.T) {
+	friday := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
+	o := Order{State: wire.OrderWaiting, SubmittedAt: friday, ExpiresAt: friday.AddDate(0, 0, 30), Waits: []string{wire.OrderOutsideWindow}}
+	o.Terms.Window.Daily = "sun 02:00-04:00"
+	for days, want := range map[int]bool{4: false, 15: false, 16: true} {
+		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, friday.AddDate(0, 0, days)); got != want {
+			t.Errorf("after %d days, stuck is %t", days, got)
+		}
+	}
+}
+
+func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
+	for name, c := range map[string]struct {
+		hour            int
+		hasBase, hasApp bool
+		want            string
+	}{
+		"a new machine by day":   {hour: 12, want: "other"},
+		"a new machine at night": {hour: 3, want: "base"},
+		"an update of base":      {hour: 12, hasBase: true, want: "app"},
+		"an update of app":       {hour: 12, hasApp: true, want: "app"},
+	} {
+		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
+		var queue []Entry
+		for i, id := range []string{"base", "app", "other"} {
+			terms := Terms{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
+			queue = append(queue, Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Terms: terms})
+		}
+		queue[0].Terms.Window = Window{Daily: "02:00-04:00", Known: true}
+		queue[0].Terms.HadRelease = c.hasBase
+		queue[1].Terms.HadRelease = c.hasApp
+		queue[2].Terms.Release = nil
+		Arrange(queue, now)
+		if i := Next(queue, Claim{Idle: true}, now); i < 0 || queue[i].ID != c.want {
+			t.Errorf("%s: got order %d, want %s", name, i, c.want)
+		}
+	}
+}

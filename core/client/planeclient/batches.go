@@ -29,6 +29,8 @@ func batchPath(submitter, id string) string {
 type Older struct {
 	Plane  Lacks
 	Agents map[string]Lacks // by machine ID
+	// UTCOffsets has the wire.FactUTCOffset of the machines that report it, by ID.
+	UTCOffsets map[string]string
 }
 
 // Lacks is the set of the features that one program lacks.
@@ -36,7 +38,7 @@ type Lacks map[string]bool
 
 // OlderAgents returns what the plane and the agents of these machines lack.
 func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, error) {
-	older := Older{Plane: Lacks{}, Agents: map[string]Lacks{}}
+	older := Older{Plane: Lacks{}, Agents: map[string]Lacks{}, UTCOffsets: map[string]string{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
@@ -48,6 +50,11 @@ func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, err
 }
 
 func (o Older) add(answer wire.OrderSupport) {
+	for offset, machines := range answer.UTCOffsets {
+		for _, id := range machines {
+			o.UTCOffsets[id] = offset
+		}
+	}
 	for _, feature := range wire.OrderFeatures {
 		machines, known := answer.Lacking(feature)
 		if !known {

@@ -199,6 +199,8 @@ type OrderSupport struct {
 	WithoutWindows []string `json:"without_windows"`
 	// Without does the same for all other OrderFeatures, by name.
 	Without map[string][]string `json:"without,omitempty"`
+	// UTCOffsets lists the machines that have reported FactUTCOffset, by its value.
+	UTCOffsets map[string][]string `json:"utc_offsets,omitempty"`
 }
 
 // ownField returns nil for a feature that is in Without.

@@ -18,9 +18,13 @@ const (
 	FactHostname            = "hostname"
 	FactBootTime            = "boot_time"  // in RFC 3339, UTC
 	FactRebootDue           = "reboot_due" // yes or no
+	FactUTCOffset           = "utc_offset" // of the machine's time zone, in UTCOffsetLayout
 )
 
-var builtInFacts = []string{FactDistribution, FactDistributionVersion, FactKernel, FactHostname, FactBootTime, FactRebootDue}
+// UTCOffsetLayout is the layout of FactUTCOffset for package time.
+const UTCOffsetLayout = "-07:00"
+
+var builtInFacts = []string{FactDistribution, FactDistributionVersion, FactKernel, FactHostname, FactBootTime, FactRebootDue, FactUTCOffset}
 
 // IsBuiltInFact reports whether agentd finds the fact by itself. A file on the machine cannot set such a fact.
 func IsBuiltInFact(key string) bool { return slices.Contains(builtInFacts, key) }

@@ -42,6 +42,8 @@ const (
 	FeatureRings = "rings"
 	// FeatureWindows means that an agent understands Order.Window, or that a plane accepts OrderSubmission.Window.
 	FeatureWindows = "windows"
+	// FeatureWeekdays means that an agent or a plane understands a DailyWindow with weekdays.
+	FeatureWeekdays = "weekdays"
 )
 
 // featureUse says which programs of this version have a feature, and how they negotiate it.
@@ -81,6 +83,7 @@ var features = []struct {
 	{FeatureAuthors, inAgent},
 	{FeatureRings, inAgent | inPlane},
 	{FeatureDismissals, inPlane | inAllReplicas},
+	{FeatureWeekdays, inAgent | inPlane | inOrders | inAllReplicas},
 }
 
 // These lists come from the table. Nobody may change them.

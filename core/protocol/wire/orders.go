@@ -316,7 +316,7 @@ type OrderClaim struct {
 	// Recalls is true if the agent answers OrderOffer.Recalls.
 	Recalls bool `json:"recalls,omitempty"`
 	// DayShiftS is how far the machine's time of day is ahead of the plane's time of day in UTC, in seconds. It includes the
-	// time zone and the error of the clock.
+	// time zone and the error of the clock. With FeatureWeekdays, it also includes whole days, up to a week.
 	DayShiftS int32 `json:"day_shift_s,omitempty"`
 }
 

@@ -28,6 +28,9 @@ const OrderEachUnreadable = "each_unreadable"
 // OrderWaitsRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version does not succeed.
 const OrderWaitsRelease = "later_release"
 
+// OrderWaitsSequence is a value of OrderRecord.WaitsFor: the machine first installs an earlier release, whose time has not come.
+const OrderWaitsSequence = "earlier_release"
+
 // ReleaseMark names one version of a release.
 type ReleaseMark struct {
 	Name string `json:"name"`

@@ -1,8 +1,10 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -10,35 +12,114 @@ import (
 // OrderOutsideWindow is the reason why an order waits for its DailyWindow.
 const OrderOutsideWindow = "outside_window"
 
-const minutesPerDay = 24 * 60
+const (
+	minutesPerDay = 24 * 60
+	maxWindowText = 100
+	everyDay      = 1<<7 - 1
+)
 
-// DailyWindow is a part of every day, such as 02:00-04:00. It includes its start, excludes its end, and can span
-// midnight. The zero value is always open.
+// DailyWindow is a part of every day, such as "02:00-04:00", or of some weekdays, such as "sat,sun 02:00-04:00". It includes
+// its start and excludes its end. If it spans midnight, the weekday is that of its start. The zero value is always open.
 type DailyWindow string
 
-var errWindow = errors.New("a window has two different times of day, such as 02:00-04:00 or 22:30-01:00")
+var errWindow = errors.New("a window has two different times of day, weekdays, or both, such as 02:00-04:00, sun or 'mon-fri 22:30-01:00'")
 
-// ParseDailyWindow returns a window in the form HH:MM-HH:MM. The text can have hours of one digit, and end with 24:00.
+var weekdayNames = []string{"monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"}
+
+// schedule is a parsed DailyWindow.
+type schedule struct {
+	days         uint8 // one bit for each of weekdayNames
+	from, length int   // in minutes
+}
+
+// ParseDailyWindow returns a window in the form [DAY,DAY ]HH:MM-HH:MM. The text can have ranges of days, hours of one
+// digit, the end 24:00, or the spelling of Label. Days without hours are whole days.
 func ParseDailyWindow(text string) (DailyWindow, error) {
-	from, to, err := DailyWindow(text).bounds()
+	s, err := DailyWindow(text).parse()
 	if err != nil {
 		return "", err
 	}
-	return DailyWindow(fmt.Sprintf("%02d:%02d-%02d:%02d", from/60, from%60, to/60, to%60)), nil
+	to := (s.from + s.length) % minutesPerDay
+	hours := fmt.Sprintf("%02d:%02d-%02d:%02d", s.from/60, s.from%60, to/60, to%60)
+	if s.days == everyDay {
+		return DailyWindow(hours), nil
+	}
+	var days []string
+	for i, name := range weekdayNames {
+		if s.days&(1<<i) != 0 {
+			days = append(days, name[:3])
+		}
+	}
+	if s.length == minutesPerDay {
+		return DailyWindow(strings.Join(days, ",")), nil
+	}
+	return DailyWindow(strings.Join(days, ",") + " " + hours), nil
 }
 
-// bounds returns minutes since midnight.
-func (w DailyWindow) bounds() (from, to int, err error) {
-	first, last, _ := strings.Cut(string(w), "-")
-	if last == "24:00" {
-		last = "00:00"
+func (w DailyWindow) parse() (schedule, error) {
+	if len(w) > maxWindowText {
+		return schedule{}, errWindow
 	}
-	start, startErr := time.Parse("15:04", first)
-	end, endErr := time.Parse("15:04", last)
-	if startErr != nil || endErr != nil || start.Equal(end) {
-		return 0, 0, errWindow
+	words := strings.FieldsFunc(strings.ToLower(string(w)), func(r rune) bool { return r == ' ' || r == ',' || r == '.' })
+	s := schedule{length: minutesPerDay}
+	for i, word := range words {
+		days := parseWeekdays(word)
+		s.days |= days
+		if days != 0 {
+			continue
+		}
+		s.from, s.length = parseHours(word)
+		if s.length == 0 || i < len(words)-1 {
+			return schedule{}, errWindow
+		}
 	}
-	return minuteOfDay(start), minuteOfDay(end), nil
+	s.days = cmp.Or(s.days, everyDay)
+	if s.days == everyDay && s.length == minutesPerDay {
+		return schedule{}, errWindow
+	}
+	return s, nil
+}
+
+// parseWeekdays reads a day, or a range such as fri-mon. It returns 0 for any other word.
+func parseWeekdays(word string) (days uint8) {
+	first, last, isRange := strings.Cut(word, "-")
+	if !isRange {
+		last = first
+	}
+	from, to := weekdayIndex(first), weekdayIndex(last)
+	if from < 0 || to < 0 {
+		return 0
+	}
+	for day := from; day != to; day = (day + 1) % 7 {
+		days |= 1 << day
+	}
+	return days | 1<<to
+}
+
+func weekdayIndex(word string) int {
+	return slices.IndexFunc(weekdayNames, func(name string) bool { return word == name || word == name[:3] })
+}
+
+// parseHours returns minutes. The length is 0 if the word is not valid.
+func parseHours(word string) (from, length int) {
+	first, last, _ := strings.Cut(word, "-")
+	layout := "1504"
+	if strings.Contains(word, ":") {
+		layout = "15:04"
+	}
+	start, err := time.Parse(layout, first)
+	if err != nil {
+		return 0, 0
+	}
+	from = minuteOfDay(start)
+	if last == "24:00" || last == "2400" {
+		return from, minutesPerDay - from
+	}
+	end, err := time.Parse(layout, last)
+	if err != nil {
+		return 0, 0
+	}
+	return from, (minuteOfDay(end) - from + minutesPerDay) % minutesPerDay
 }
 
 func minuteOfDay(t time.Time) int { return t.Hour()*60 + t.Minute() }
@@ -48,10 +129,21 @@ func (w DailyWindow) IsZero() bool { return w == "" }
 
 func (w DailyWindow) String() string { return string(w) }
 
+// Label returns a result of ParseDailyWindow as the value of a label, such as sat.sun.0200-0400.
+func (w DailyWindow) Label() string {
+	return strings.NewReplacer(":", "", ",", ".", " ", ".").Replace(string(w))
+}
+
+// HasWeekdays reports whether the window needs FeatureWeekdays.
+func (w DailyWindow) HasWeekdays() bool {
+	s, err := w.parse()
+	return err == nil && s.days != everyDay
+}
+
 // Check returns an error unless the window is valid or zero.
 func (w DailyWindow) Check() (err error) {
 	if !w.IsZero() {
-		_, _, err = w.bounds()
+		_, err = w.parse()
 	}
 	return err
 }
@@ -64,11 +156,27 @@ func (w DailyWindow) OpensIn(local time.Time) time.Duration {
 	if w.IsZero() {
 		return 0
 	}
-	from, to, _ := w.bounds() // a window that is not valid has no length
-	length := (to - from + minutesPerDay) % minutesPerDay
-	sinceStart := (minuteOfDay(local) - from + minutesPerDay) % minutesPerDay
-	if sinceStart < length {
-		return 0
+	start, _ := w.opening(local)
+	return max(start, 0)
+}
+
+// ClosesIn returns the time until the present or next opening ends. The window must not be zero.
+func (w DailyWindow) ClosesIn(local time.Time) time.Duration {
+	_, end := w.opening(local)
+	return end
+}
+
+// opening returns the first opening that has not ended, relative to a time.
+func (w DailyWindow) opening(local time.Time) (start, end time.Duration) {
+	s, _ := w.parse() // a window that is not valid has no days, and never opens
+	today := int(local.Weekday()-time.Monday) + 7
+	for day := -1; day <= 7; day++ {
+		minutes := day*minutesPerDay + s.from - minuteOfDay(local)
+		start = time.Duration(minutes)*time.Minute - time.Duration(local.Second())*time.Second
+		end = start + time.Duration(s.length)*time.Minute
+		if end > 0 && s.days&(1<<((today+day)%7)) != 0 {
+			break
+		}
 	}
-	return time.Duration(minutesPerDay-sinceStart)*time.Minute - time.Duration(local.Second())*time.Second
+	return start, end
 }

@@ -27,9 +27,37 @@ func TestWindowOpensEveryDay(t *testing.T) {
 	}
 }
 
+func TestWindowOpensOnItsWeekdays(t *testing.T) {
+	monday := time.Date(2027, 1, 4, 1, 0, 0, 0, time.FixedZone("", 9*3600)) // Sunday in UTC
+	for _, c := range []struct {
+		text, label string
+		hours       time.Duration
+	}{
+		{"sun.0200-0400", "sun.0200-0400", 6*24 + 1},
+		{"Sunday 22:00-2:00", "sun.2200-0200", 0},
+		{"mon 22:00-02:00", "mon.2200-0200", 21},
+		{"mon 00:00-01:00", "mon.0000-0100", 7*24 - 1},
+		{"sat-mon,wed 02:00-04:00", "mon.wed.sat.sun.0200-0400", 1},
+		{"tue 00:00-24:00", "tue", 23},
+		{"mon", "mon", 0},
+		{"mon-sun 02:00-04:00", "0200-0400", 1},
+	} {
+		w, err := ParseDailyWindow(c.text)
+		if err != nil || w.Label() != c.label || w.OpensIn(monday) != c.hours*time.Hour {
+			t.Errorf("%s is %s, and opens in %v: %v", c.text, w.Label(), w.OpensIn(monday), err)
+		}
+	}
+	for _, w := range []DailyWindow{"son.0200-0400", "0200-0400.sun", "mon-sun", "sun-", "sun 02:00-02:00", "."} {
+		if w.Check() == nil || w.Open(monday) {
+			t.Errorf("%q is accepted", w)
+		}
+	}
+}
+
 func FuzzParseDailyWindow(f *testing.F) {
 	f.Add("02:00-04:00")
 	f.Add("2:30-24:00")
+	f.Add("fri-mon.wed.2200-0100")
 	f.Fuzz(func(t *testing.T, text string) {
 		w, err := ParseDailyWindow(text)
 		if again, _ := ParseDailyWindow(w.String()); again != w || (err != nil) != w.IsZero() {

@@ -50,7 +50,7 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Look("nothing holds the order; the machine fetches it after its next check")
 	case wire.CodeBusy, wire.CodeWorkspaceBusy:
 		return remedy.Look("other sessions, such as a forgotten shell, must end first; fleet kill ends one; to list them", "sessions", machine, "--running")
-	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease:
+	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
 		return remedy.Look("another order must end first; to see it", "order", "ls", "--machine", machine)
 	case wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent:
 		return remedy.Look("other machines of the batch must finish first; to see them", "order", "show", o.Submitter+":"+cmp.Or(o.Batch, o.ID))
