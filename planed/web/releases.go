@@ -14,7 +14,7 @@ import (
 )
 
 // The standings of a machine in a release, in the sequence in which the page shows them.
-var standings = []string{standing.Failed, standing.Unhealthy, standing.Behind, standing.Ahead, standing.Current}
+var standings = []string{standing.Failed, standing.Unhealthy, standing.Behind, standing.Ahead, standing.Frozen, standing.Current}
 
 // shownRelease is a release with the machines that it selects by the plane's labels.
 type shownRelease struct {
@@ -160,6 +160,9 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	}
 	has := m.Release(r.Latest.Name)
 	stands := versions.Of(has, orders)
+	if has.Version != "" && naming.Freezes(m.Labels, has.Name) {
+		stands.State = stands.WhileFrozen(has)
+	}
 	r.All++
 	g := &r.Groups[slices.Index(standings, stands.State)]
 	g.Count++
@@ -173,7 +176,7 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	g.Machines = g.Machines[:min(len(g.Machines), pageRows)]
 }
 
-// Bar returns the parts of the release's bar. The machines that are behind or ahead are the rest.
+// Bar returns the parts of the release's bar. The machines that are behind, ahead or frozen are the rest.
 func (r *shownRelease) Bar() []barPart {
 	count := func(state string) int { return r.Groups[slices.Index(standings, state)].Count }
 	return inSequence([]barPart{{Class: "succeeded", Len: count(standing.Current)}, {Class: "cancelled", Len: count(standing.Unhealthy)},

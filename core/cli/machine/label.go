@@ -35,7 +35,7 @@ func labelCommand(via reach.Reach) *command.Command {
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp + " --dry-run shows which versions the labels would change.",
+		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp + " --dry-run shows which versions the labels would change.\n\n" + ownLabelsHelp,
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
 		Run:     func(ctx context.Context, c *command.Call) error { return runLabel(ctx, c, via, catchUp) },
@@ -55,14 +55,19 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
+	if err := checkOwnLabels(c, plane, req); err != nil {
+		return err
+	}
 
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
+	catchUp.Relabel = &req
+	catchUp.DryRun = selection.DryRun
+	defer l.noteWaiting(ctx, c, machines)
 	if selection.DryRun {
-		catchUp.Assumed = &req
 		for _, m := range machines {
 			catchUp.Add(m.ID)
 		}
@@ -95,6 +100,15 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	}
 	for _, a := range args {
 		k, v, set := strings.Cut(a, "=")
+		if set && k == naming.WindowLabel {
+			window, err := naming.Window(map[string]string{k: v})
+			if err != nil {
+				return req, fault.Usagef("%w", err)
+			}
+			if wire.CheckLabelValue(v) != nil { // the spelling of --window
+				v = window.Label()
+			}
+		}
 		switch {
 		case set && wire.CheckName(k) == nil && wire.CheckLabelValue(v) == nil:
 			req.Set[k] = v

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/factory"
@@ -122,6 +123,9 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 	if len(m.Labels) > 0 {
 		row("labels", "%s", view.Pairs(m.Labels))
 	}
+	if window, _ := naming.Window(m.Labels); !window.IsZero() { // the row above shows an invalid value
+		row("window", "%s", batch.MachineWindow{Window: window, UTCOffset: m.Facts[wire.FactUTCOffset]}.Describe(time.Time{}))
+	}
 	if m.LastCheckAgeS == nil {
 		row("presence", "%s", m.Presence)
 	} else {
@@ -158,6 +162,9 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 			health = ", its check fails"
 		} else if r.CheckStopped {
 			health = ", its check is stopped"
+		}
+		if naming.Freezes(m.Labels, r.Name) {
+			health += ", frozen"
 		}
 		w.Printf("%-12s %s%s\n", heading, view.Clean(r.String()), health)
 		heading = ""

@@ -13,7 +13,9 @@ import (
 // eachHelp explains the flags of eachOptions in FilesTopic.
 const eachHelp = `--each DIR gives each machine only DIR/NAME, a file or a directory of up to 127 KiB, at the path
 $FLEET_EACH. It needs no depot. A machine without an entry is named, and gets no order. So is one
-that has not joined yet, unless you add --with-each, and one with the label unconfirmed.`
+that has not joined yet, unless you add --with-each, and one with the label unconfirmed.
+DIR/KEY=VALUE is for all machines with that signed label. A machine's own entry wins, and two
+matching labels are an error.`
 
 // eachOptions holds the flags for what differs between machines.
 type eachOptions struct {

@@ -108,6 +108,7 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 		TimeoutS:  wholeSeconds(o.timeout),
 	}}
 	job.ExpiryChosen = o.window.ExpiresSet
+	job.WindowChosen = o.window.DailySet
 	err := o.window.Apply(&job.Work, now)
 	if err != nil {
 		return job, err

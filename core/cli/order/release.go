@@ -66,6 +66,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	}
 	d.Each = batch.EachDir(opts.each.dir)
 	d.Only, d.AcceptGap = opts.release.only, opts.release.acceptGap
+	d.HasEnvFile = len(opts.values.variables.Files) > 0
 	d.Pacing = opts.batchPacing
 	if !selection.OnlyLabelsAndNames() {
 		return d, fault.Usagef("--release selects only by labels and names, because the team has signed nothing else")

@@ -24,7 +24,8 @@ machine takes no place. One that goes silent counts as failed until it reports. 
 reboots keeps its place until it is back, and fleet waits for it, for up to ten minutes. A canary
 counts only if its machine still runs 15 seconds after the end.
 
---window goes by each machine's clock and time zone. Until an order has started in its window, it
+--window goes by each machine's clock and time zone, and can have weekdays. Without it, releases and
+--reboot follow the label fleet.window (fleet help label). Until an order has started in its window, it
 holds up no other order. TIME is a duration from now, a local date and time, or RFC 3339. The machine itself checks
 --not-before and --expires, by its own clock and by the plane's. --repair overrides a full
 disk, memory_floor, groups_changed, a wrong clock and a scheduled shutdown, but not a drain or a

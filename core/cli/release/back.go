@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -15,6 +16,7 @@ import (
 
 type backOptions struct {
 	name, signKey string
+	to            string
 	window        batch.Window
 	selectOptions
 	planOptions
@@ -36,8 +38,8 @@ machines that may have begun it. That needs an upgraded team. A second command t
 further back, so it asks at a terminal and warns in a script.
 
 The earlier version gets a new number, so the machines run it again, with its files, pacing and
-window. In an upgraded team, each machine keeps its latest entry of --each. fleet never returns to
-a version that was taken back, so a second command does not undo the first. It never steps over
+window. In an upgraded team, each machine keeps its latest entry of --each. Only --to returns to
+a version that was taken back, so a second command does not undo the first. fleet never steps over
 an undecided version, and over a lost version only after a member has accepted the loss. Machines
 that keep a lost version leave it only if you select them. From a held version, fleet returns to
 the last one that is not held.
@@ -47,6 +49,7 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 		Max:        -1,
 		Positional: []*string{&opts.name},
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(opts.planFlags()...).With(
+			command.String(&opts.to, "to", "", "give the selected machines this good `VERSION`, as after a hotfix"),
 			windowFlag(&opts.window),
 			keyring.Flag(&opts.signKey),
 		),
@@ -59,6 +62,16 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 	}
 }
 
+func (opts *backOptions) choose(r *release.Release, typed *release.Selection) (release.Rollback, error) {
+	switch {
+	case opts.to == "":
+		return r.ChooseRollback(typed)
+	case typed == nil:
+		return release.Rollback{}, fault.Usagef("--to needs MACHINE, --selector or --all")
+	}
+	return r.ChooseRollbackTo(opts.to, *typed)
+}
+
 func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) error {
 	r := o.book.Release(opts.name)
 	if err := r.CheckExists(); err != nil {
@@ -68,7 +81,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err != nil {
 		return err
 	}
-	rollback, err := r.ChooseRollback(typed)
+	rollback, err := opts.choose(r, typed)
 	if err != nil {
 		return err
 	}
@@ -80,7 +93,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	mark := cmp.Or(plan.Restores, rollback.To.Mark())
 	what := fmt.Sprintf("%s again, for %s", mark, plan.For)
 	head := headline{mark, "would publish " + what, "publishing " + what}
-	if !plan.Has(release.Installs, release.Skipped) {
+	if plan.Restores.Number == 0 {
 		what = fmt.Sprintf("%s at %s", rollback.For, mark)
 		head = headline{mark, "would keep " + what, "keeping " + what}
 	}

@@ -37,6 +37,7 @@ With NAME, it lists every machine.
   current    has the latest good version that selects it, or a version on trial
   behind     lacks that version or its new entry; an order may be on its way
   ahead      has a later version than it should have, as a former pilot does
+  frozen     keeps its version because of the label fleet.freeze
   failed     has a failed order, or a version that is not good
   unhealthy  is current, and the version's --verify fails now or has stopped
 
@@ -88,7 +89,10 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 
 func releaseTable(list []release.Summary) *screen.Grid {
 	table := &screen.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
-	if slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Ahead > 0 }) {
+	switch {
+	case slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Frozen > 0 }):
+		table.Head = append(table.Head, "AHEAD", "FROZEN")
+	case slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Ahead > 0 }):
 		table.Head = append(table.Head, "AHEAD")
 	}
 	for _, r := range list {
@@ -113,7 +117,7 @@ func ringRow(name string, ring release.Ring) []screen.Cell {
 	}
 	n := ring.Counts
 	return append(screen.Words(name, good, machines, strconv.Itoa(n.Current)),
-		count(n.Behind, screen.Warning), count(n.Failed, screen.Bad), count(n.Unhealthy, screen.Bad), count(n.Ahead, screen.Warning))
+		count(n.Behind, screen.Warning), count(n.Failed, screen.Bad), count(n.Unhealthy, screen.Bad), count(n.Ahead, screen.Warning), count(n.Frozen, screen.Plain))
 }
 
 func count(n int, shade screen.Shade) screen.Cell {

@@ -31,6 +31,8 @@ canaries. Signed failures that stop its batch end that, and so does a member's f
 Orders wait for 30 days. fleet admit, approve, install and label leave the orders that a machine
 lacks, and fleet release sync does so for all machines. The plane starts nothing by itself.
 
+The labels fleet.window and fleet.freeze say when a machine may change (fleet help label).
+
 A machine refuses a version that was signed before its present version. It keeps the --verify
 script of its version as a health check.
 
@@ -42,7 +44,7 @@ A program named fleet-release on your PATH replaces this command.`,
 
 // windowFlag returns --window for a command whose orders would have the window of their version.
 func windowFlag(w *batch.Window) command.Flag {
-	return command.String(&w.Daily, "window", "", "start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's window)").SetAnywhere(&w.DailySet)
+	return command.String(&w.Daily, "window", "", "start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").SetAnywhere(&w.DailySet)
 }
 
 func checkWindow(w batch.Window) error { return w.ApplyDaily(new(batch.Work)) }

@@ -15,6 +15,7 @@ const (
 	Ahead     = "ahead"     // it has a later version than any that selects it
 	Failed    = "failed"    // its order has failed, or it has a version that is not good
 	Unhealthy = "unhealthy" // it is current, and the version's --verify fails or has stopped
+	Frozen    = "frozen"    // a label keeps it at its version
 )
 
 // Release has the versions that select one machine.
@@ -67,6 +68,17 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 		m.State = Unhealthy
 	}
 	return m
+}
+
+// WhileFrozen returns the state of a machine that a label keeps at its version. Failures and orders still show.
+func (m Machine) WhileFrozen(has wire.MachineRelease) string {
+	switch {
+	case m.State == Failed, IsOpen(m.Order):
+		return m.State
+	case has.Unhealthy, has.CheckStopped:
+		return Unhealthy
+	}
+	return Frozen
 }
 
 // OrderFor returns the order for a version, or nil.

@@ -26,7 +26,7 @@ var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
 // label that means something else from slowing a machine down.
 const IntervalLabel = "fleet.interval"
 
-// UnconfirmedLabel marks a machine whose identity rests on its own word. It gets no entry of --each.
+// UnconfirmedLabel marks a machine whose identity rests on its own word. It gets no entry of --each, and no release with --env-file.
 const UnconfirmedLabel = "unconfirmed"
 
 // OwnName is the value of UnconfirmedLabel for a machine that has chosen its name. Only its entry has that label.
@@ -57,6 +57,9 @@ func CheckLabels(labels map[string]string) error {
 		}
 	}
 	if _, err := AllowedSilence(labels); err != nil {
+		return err
+	}
+	if err := checkChangeLabels(labels); err != nil {
 		return err
 	}
 	if value, ok := labels[IntervalLabel]; ok {

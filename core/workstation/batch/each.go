@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
@@ -23,8 +24,8 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// An entry of --each is chosen by the name under which this computer or its team knows a machine, and is sealed for that
-// machine alone. The plane's name only has to agree, so a plane cannot move an entry.
+// An entry of --each is chosen by the name under which this computer or its team knows a machine, or by a signed label,
+// and is sealed for that machine alone. The plane's name only has to agree, so a plane cannot move an entry.
 
 // EachSource returns the entry of a machine.
 type EachSource func(EachReceiver) (*wire.OrderEach, error)
@@ -32,6 +33,7 @@ type EachSource func(EachReceiver) (*wire.OrderEach, error)
 // EachReceiver is a machine that asks for its entry.
 type EachReceiver struct {
 	Name    string
+	Labels  map[string]string // as the team has signed them
 	Address order.Address
 	// OneTime is the address of the machine's admission, if the team still has it.
 	OneTime order.Address
@@ -88,10 +90,10 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Archive packs the entry of a machine under the name "as".
+// Archive packs the entry of a machine or a label under the name "as".
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
-	if wire.CheckName(machine) != nil || lacks(os.DirFS(string(d)), machine) {
+	if !d.has(machine) {
 		return nil, fault.New(fault.NotFound, CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), NearMiss(machine, d.names()))
 	}
 	var archive boundedBuffer
@@ -113,7 +115,11 @@ func (d EachDir) Source(as wire.Exact) EachSource {
 		if to.Unjoined != nil {
 			return nil, to.Unjoined
 		}
-		archive, err := d.Archive(to.Name, as)
+		name, err := d.Choose(to.Name, to.Labels)
+		if err != nil {
+			return nil, err
+		}
+		archive, err := d.Archive(name, as)
 		if err != nil {
 			return nil, err
 		}
@@ -134,15 +140,8 @@ func SealEach(as wire.Exact, archive []byte, digest string, address order.Addres
 func (p *Plan) addEach() {
 	var withheld []*Addressee
 	for _, a := range withoutError(p.Addressees) {
-		if a.job.Each == nil {
-			continue
-		}
-		to, err := p.by.ReceiverOf(a.Machine, a.address, a.job.WithEach)
-		if err == nil {
-			a.each, err = a.job.Each(to)
-		}
-		a.Err = err
-		if err != nil && fault.Of(err).Code == CodeWithheld {
+		a.Err = p.by.addSecrets(a)
+		if fault.CodeOf(a.Err) == CodeWithheld {
 			withheld = append(withheld, a)
 		}
 	}
@@ -152,6 +151,30 @@ func (p *Plan) addEach() {
 		p.Withheld = slices.Clone(withheld)
 		noteWithheld(p.by.Progress, withheld)
 	}
+}
+
+// addSecrets sets the addressee's entry. It returns an error if the machine must not get that entry, or the job's variables.
+func (c *Client) addSecrets(a *Addressee) error {
+	switch {
+	case a.job.Each != nil:
+		to, err := c.ReceiverOf(a.Machine, a.address, a.job.WithEach)
+		if err == nil {
+			a.each, err = a.job.Each(to)
+		}
+		return err
+	case a.job.SecretEnv:
+		labels, err := c.labelsOf(a.ID)
+		return cmp.Or(err, checkConfirmed(labels, "--env-file"))
+	}
+	return nil
+}
+
+func checkConfirmed(labels map[string]string, flag string) error {
+	if _, unconfirmed := labels[naming.UnconfirmedLabel]; !unconfirmed {
+		return nil
+	}
+	return fault.New(fault.Refused, CodeWithheld, "no order, because %s needs a machine that is confirmed", flag).
+		WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
 }
 
 // wordsInHint is how many folded names a hint has at most.
@@ -206,16 +229,11 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 	if to.Name, err = knownName(p, m); err != nil {
 		return to, err
 	}
-	entry, err := p.Entries().Get(m.ID)
-	if err != nil {
+	if to.Labels, err = c.labelsOf(m.ID); err != nil {
 		return to, err
 	}
-	if labels, assumed := c.AssumedLabels[m.ID]; assumed {
-		entry.Labels = labels
-	}
-	if _, unconfirmed := entry.Labels[naming.UnconfirmedLabel]; unconfirmed {
-		return to, fault.New(fault.Refused, CodeWithheld, "no order, because --each needs a machine that is confirmed").
-			WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
+	if err := checkConfirmed(to.Labels, "--each"); err != nil {
+		return to, err
 	}
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address

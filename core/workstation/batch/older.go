@@ -28,18 +28,20 @@ type featureNeed struct {
 var featureNeeds = []featureNeed{
 	// One old agent must not hold up a release, with which it can catch up after its update.
 	{feature: wire.FeatureReleases, flags: "releases", leavesOut: true, usedBy: func(w *Work) bool { return w.Release != nil }},
-	{feature: wire.FeatureWindows, flags: "--window", leavesOut: true, usedBy: func(w *Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureWindows, flags: "--window or fleet.window", leavesOut: true, usedBy: func(w *Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", leavesOut: true, usedBy: func(w *Work) bool { return w.Window.HasWeekdays() }},
 	{feature: wire.FeatureReleases, flags: "--each", usedBy: func(w *Work) bool { return w.Each != "" || w.GuardFiles }},
 	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *Work) bool { return w.Phases != nil }},
 }
 
-// unmetNeed returns the first need of the job for a feature that a program lacks, or nil. The job can be nil.
-func (j *Job) unmetNeed(lacks func(feature string) bool) *featureNeed {
-	if j == nil {
+// unmetNeed returns the first need of the order for a feature that a program lacks, or nil. The job can be nil.
+func (a *Addressee) unmetNeed(lacks func(feature string) bool) *featureNeed {
+	if a.job == nil {
 		return nil
 	}
+	work := a.work()
 	for _, need := range featureNeeds {
-		if need.usedBy(&j.Work) && lacks(need.feature) {
+		if need.usedBy(&work) && lacks(need.feature) {
 			return &need
 		}
 	}
@@ -67,10 +69,11 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
 	p.keepsAbout = !planeLacks(wire.FeatureReleases)
 	for _, a := range p.Addressees {
-		if need := a.job.unmetNeed(planeLacks); need != nil {
+		if need := a.unmetNeed(planeLacks); need != nil {
 			return tooold.Plane("for " + need.flags + "; nothing was submitted")
 		}
 		a.lacks = older.Agents[a.ID]
+		a.utcOffset = older.UTCOffsets[a.ID]
 		a.older = olderPlane || a.lacks[wire.FeatureBatches]
 		if older.Plane[wire.FeatureDepotPuts] {
 			a.withoutPuts = tooold.Plane(forPuts)
@@ -91,7 +94,7 @@ func checkAgents(addressees []*Addressee) error {
 	var names []string
 	var needs string
 	for _, a := range addressees {
-		switch need := a.job.unmetNeed(func(feature string) bool { return a.lacks[feature] }); {
+		switch need := a.unmetNeed(func(feature string) bool { return a.lacks[feature] }); {
 		case need != nil && need.leavesOut:
 			a.LeftOut = tooold.Agent(a.Label(), "for "+need.flags)
 		case need != nil:

@@ -48,7 +48,13 @@ type Job struct {
 	Lists *teamlist.Update
 	// ExpiryChosen means that the expiry in Work is no default.
 	ExpiryChosen bool
-	Filter       *wire.MachineFilter // see Submission
+	// WindowChosen means that the command has its own --window, which can be "any".
+	WindowChosen bool
+	// Updates has the IDs of the machines on which a release replaces an earlier version. Only those wait for their labels.
+	Updates map[string]bool
+	// SecretEnv means that an unconfirmed machine must not get the variables.
+	SecretEnv bool
+	Filter    *wire.MachineFilter // see Submission
 	// Each is set together with Work.Each. WithEach gives entries also to machines that have not joined.
 	Each     EachSource
 	WithEach bool
@@ -80,6 +86,8 @@ type Addressee struct {
 	older       bool              // the agent or the plane does not know batches
 	lacks       planeclient.Lacks // of the agent
 	each        *wire.OrderEach
+	labelWindow wire.DailyWindow
+	utcOffset   string
 	withoutPuts error // why the machine cannot upload with presigned PUT, or nil
 	order       *wire.Order
 	signed      signed
@@ -92,7 +100,7 @@ type Plan struct {
 	// Addressees has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
 	// without an address, and Send for the others.
 	Addressees []*Addressee
-	// Withheld has the machines that have left Addressees, because they must not get their entries of --each yet.
+	// Withheld has the machines that have left Addressees, because they must not get their secrets yet.
 	Withheld []*Addressee
 
 	by         *Client
@@ -122,6 +130,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 			p.Addressees = append(p.Addressees, &Addressee{Machine: m, job: &r.Jobs[i]})
 		}
 	}
+	if err := p.readWindowLabels(); err != nil {
+		return nil, err
+	}
 	if err := p.readOlder(ctx); err != nil {
 		return nil, err
 	}
@@ -137,7 +148,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := c.findAddresses(ctx, p.Addressees); err != nil {
 		return nil, err
 	}
+	p.checkWindows(time.Now())
 	p.addEach()
+	p.noteLabelWindows()
 	return p, nil
 }
 

@@ -173,6 +173,7 @@ func (c *Client) readMatching(ctx context.Context, records []*source) (selectors
 // from a selector.
 func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts RetryOptions, now time.Time) (job Job, err error) {
 	job = Job{FirstOrder: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
+	job.WindowChosen = opts.Window.DailySet
 	if err := opts.Values.Match(from.Submission); err != nil {
 		return job, err
 	}

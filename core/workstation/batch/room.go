@@ -247,7 +247,7 @@ func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 			WithSteps(remedy.Fix("S3 signs for seven days at most, and not beyond the end of a session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest
-	return nil
+	return a.checkOpensBefore(latest, time.Now(), nearerToWindow)
 }
 
 // Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,

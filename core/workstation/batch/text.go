@@ -38,7 +38,7 @@ func withSuffix(id, suffix string) string {
 
 // orderFor returns the order for one machine, in a form that its agent understands.
 func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
-	work := a.job.Work
+	work := a.work()
 	o := &wire.Order{
 		Schema:     wire.SchemaOrderText,
 		ID:         OrderID(a.job.FirstOrder, round),

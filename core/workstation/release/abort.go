@@ -114,7 +114,9 @@ func (r *Release) needsRollback(m *machine, bad, target *Revision) bool {
 // toRollBack returns the selected machines that need an order.
 func (r *Release) toRollBack(rollback Rollback) []*machine {
 	others := slices.DeleteFunc(r.candidates(), func(v *Revision) bool { return v == rollback.from })
-	return keep(r.machinesOf(rollback.For), func(m *machine) bool { return r.needsRollback(m, rollback.from, others.assign(m).target) })
+	return keep(r.unfrozen(r.machinesOf(rollback.For), rollback.typed), func(m *machine) bool {
+		return r.needsRollback(m, rollback.from, others.assign(m).target)
+	})
 }
 
 // doubtSecondRollback returns Plan.Doubt if machines have just returned to the good version that they would now leave.

@@ -16,12 +16,17 @@ func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, win
 	if err != nil {
 		return nil, err
 	}
-	plan := &Plan{Version: orders.Version, For: orders.For, Restores: orders.Restores, Outcomes: orders.Outcomes}
+	plan := &Plan{Version: orders.Version, For: orders.For, Restores: orders.Restores, Outcomes: orders.Outcomes, Warnings: orders.Warnings}
 	if r.isRolledBack(rollback.from) {
 		plan.Warnings = append(plan.Warnings, rollback.from.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
 	}
 	for _, m := range plan.unlisted(r.machinesOf(rollback.For)) {
 		plan.addCancellations(m, m.waitingForVersion(rollback.from))
+	}
+	for _, m := range plan.unlisted(r.machinesOf(rollback.For)) {
+		if m.isFrozen(r.Name) {
+			plan.add(m, Outcome{Effect: frozenEffect(m, r.Name)})
+		}
 	}
 	plan.apply = func(ctx context.Context) (Sent, error) {
 		if err := b.stopRollout(ctx, r, rollback); err != nil {

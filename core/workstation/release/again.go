@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -55,7 +54,7 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 		machines = inRelease
 	}
 	for _, m := range machines {
-		a := all.assign(m)
+		a := r.pin(m, all.assign(m))
 		if a.target == nil {
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.label()).WithSteps(remedy.Look("", "release", "ls", r.Name))
 		}
@@ -71,6 +70,10 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.label(), view.Clean(state.has.String())).
 				WithSteps(remedy.Fix("to return it to "+a.target.Version, "release", "back", r.Name, m.label()))
 		}
+		if !state.lost && state.installed() == nil && m.isFrozen(r.Name) {
+			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.label(), view.Clean(state.has.String())).
+				WithSteps(remedy.Fix("publish that version again, and name the machine"))
+		}
 		chosen = append(chosen, state)
 	}
 	return chosen, nil
@@ -85,41 +88,55 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 		if m.target.Entries == 0 {
 			return errNoEntries(m.target)
 		}
-		archive, err := opts.Each.Archive(m.Name, first.EachName)
+		name, err := opts.Each.Choose(m.Name, m.Labels)
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.label(), err)
 		}
-		entries[m.Name] = eachEntry{archive, rand.Text()}
-		if current, err := b.sender.entryOf(ctx, r, m.target, m.Name); err == nil && current != nil && batch.SameEntry(current, archive) {
+		archive, err := opts.Each.Archive(name, first.EachName)
+		if err != nil {
+			return fmt.Errorf("%s: %w", m.label(), err)
+		}
+		entries[name] = eachEntry{archive, rand.Text()}
+		current, _ := b.sender.entryOf(ctx, r, m.target, m.Name) // an entry that cannot be read counts as changed
+		keepsOwn := current.name == m.Name && name != m.Name
+		if keepsOwn || (current.archive != nil && batch.SameEntry(current.archive, archive)) {
 			same = append(same, m.Name) // it still goes into the revision, because the machine may have another entry than the depot
 		} else {
 			changed = append(changed, m.Name)
 		}
 	}
-	names := slices.SortedFunc(maps.Keys(entries), nameset.Compare)
-	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: Selection{Names: names}}
-	revision, err := b.sender.newVersion(ctx, r, first.Version, work)
+	selection := b.selectForEntries(r, slices.Concat(changed, same), entries)
+	if err := b.storeNewEntries(ctx, r, first, selection, entries); err != nil {
+		return err
+	}
+	verb := "replaced"
+	if b.client.DryRun {
+		verb = "would replace"
+	}
+	b.noteEntries(r, verb, changed, same)
+	return nil
+}
+
+// storeNewEntries adds a revision that only gives the selected machines these entries. A dry run stores nothing.
+func (b *Book) storeNewEntries(ctx context.Context, r *Release, v *Revision, machines Selection, entries map[string]eachEntry) error {
+	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: machines}
+	revision, err := b.sender.newVersion(ctx, r, v.Version, work)
 	if err != nil {
 		return err
 	}
 	revision.NewEntries = true
 	revision.state = Good
-	revision.setID = setID{revision.Number, first.EachName, revision.signer}
+	revision.setID = setID{revision.Number, v.EachName, revision.signer}
 	set := b.sender.entriesOf(r, revision)
 	set.entries, set.newEntries = entries, maps.Clone(entries)
 	if b.client.DryRun {
 		r.revisions = slices.Insert(r.revisions, 0, revision)
-		b.noteEntries(r, "would replace", changed, same)
 		return nil
 	}
 	if err := b.sender.storeParts(ctx, r, revision, nil); err != nil {
 		return err
 	}
-	if err := b.sender.storeDocument(ctx, r, revision); err != nil {
-		return err
-	}
-	b.noteEntries(r, "replaced", changed, same)
-	return nil
+	return b.sender.storeDocument(ctx, r, revision)
 }
 
 func (b *Book) noteEntries(r *Release, verb string, changed, same []string) {

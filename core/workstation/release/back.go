@@ -18,7 +18,9 @@ type Rollback struct {
 	To  *Revision
 	For Selection
 
-	from *Revision
+	from  *Revision
+	typed Selection // see delivery
+	exact bool      // the person has named the version
 }
 
 // ChooseRollback decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
@@ -29,6 +31,36 @@ func (r *Release) ChooseRollback(typed *Selection) (Rollback, error) {
 		err = cmp.Or(r.checkLatestNotLost(rollback), r.checkOneSuspect(rollback.from))
 	}
 	return rollback, err
+}
+
+// ChooseRollbackTo is ChooseRollback for a version that the person names. It must be a good version for all the machines.
+func (r *Release) ChooseRollbackTo(version string, typed Selection) (rollback Rollback, err error) {
+	if err := r.checkComplete(); err != nil {
+		return rollback, err
+	}
+	if r.lastNamed(version) == nil {
+		return rollback, r.errNoVersion(version)
+	}
+	rollback = Rollback{typed: typed, exact: true}
+	if rollback.from, rollback.For, err = r.narrowBack(typed); err != nil {
+		return rollback, err
+	}
+	if isGood(rollback.from) && rollback.from.Version == version {
+		return rollback, fault.New(fault.Refused, "already_back", "%s is already the version for %s", rollback.from.Mark(), typed).
+			WithSteps(remedy.Look("to see the machines", "release", "ls", r.Name))
+	}
+	machines := r.machinesOf(rollback.For)
+	rollback.To = find(r.history(), func(v *Revision) bool {
+		return v.Version == version && isGood(v) && len(keep(machines, v.selects)) == len(machines)
+	})
+	if rollback.To == nil {
+		return rollback, fault.New(fault.Refused, "version_not_good", "%s=%s is not a good version for all of %s", r.Name, version, typed).
+			WithSteps(remedy.Look("", "release", "ls", r.Name))
+	}
+	if err := r.checkNotHeld(rollback.To); err != nil {
+		return rollback, err
+	}
+	return rollback, r.checkFiles(rollback.To)
 }
 
 // chooseRollback chooses the last good version that selected all the machines. It skips versions that were taken back, so that a
@@ -45,6 +77,7 @@ func (r *Release) chooseRollback(typed *Selection) (Rollback, error) {
 	hasRing := r.rings && rollback.from.body != nil
 	if typed != nil {
 		hasRing = true
+		rollback.typed = *typed
 		rollback.from, rollback.For, err = r.narrowBack(*typed)
 	} else if hasRing {
 		rollback.For = r.ringOf(cmp.Or(r.abortedBy(rollback.from), rollback.from))
@@ -207,7 +240,7 @@ func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, wind
 	}
 	b.client.Urgent = true
 	switch {
-	case r.canAbort(rollback):
+	case r.canAbort(rollback) && !rollback.exact:
 		plan, err = b.planAbort(ctx, r, rollback, window)
 	case isGood(rollback.from):
 		plan, err = b.planReturn(ctx, r, rollback, window, 0)
@@ -217,7 +250,9 @@ func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, wind
 	if err != nil {
 		return nil, err
 	}
-	plan.Doubt = r.doubtSecondRollback(rollback)
+	if !rollback.exact {
+		plan.Doubt = cmp.Or(r.doubtSecondRollback(rollback), r.doubtFrozenRollback(plan))
+	}
 	plan.addOthers(r)
 	return plan, nil
 }
@@ -238,10 +273,11 @@ func (b *Book) planReturn(ctx context.Context, r *Release, rollback Rollback, wi
 	}
 	v.Aborts = aborts
 	v.TakesBack = max(rollback.from.TakesBack, previous.TakesBack)
-	if rollback.from.hidesEarlier() {
+	if rollback.from.hidesEarlier() && r.isLeftBy(rollback) {
 		v.TakesBack = rollback.from.Mark().Number
 	}
 	d := newDelivery(v, keep(r.machines, r.withinReach(v, v.selects)))
+	d.typed = rollback.typed
 	d.renewExpiry(time.Now())
 	if err := b.sender.chooseWindow(d, window); err != nil {
 		return nil, err

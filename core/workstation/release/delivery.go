@@ -21,8 +21,11 @@ type delivery struct {
 	continues *wire.Batch // they are added to this batch
 	// repeats means that the machines have this number already, so that the batch says nothing about the version.
 	repeats bool
+	// typed is the selection that a person has given. A machine that it names gets its order in spite of a freeze.
+	typed Selection
 
 	expiryChosen, withEach bool             // see batch.Job
+	windowChosen           bool             // likewise
 	files                  batch.LocalFiles // those of a draft
 	uploadsOwnFiles        bool             // the orders get `files`, and not those on the shelf
 }

@@ -49,8 +49,8 @@
 // # What a machine gets
 //
 // A machine should have the latest good version that selects it (rings.go). With that version it gets the latest entry for
-// its name, from the sets that the version may use (entrychoice.go). If the version has entries and the machine has none,
-// the machine gets no order.
+// its name or for one of its labels, from the sets that the version may use (entrychoice.go, entrylabels.go). If the version
+// has entries and the machine has none, the machine gets no order. A frozen machine keeps its version (freeze.go).
 //
 // # Format
 //

@@ -99,6 +99,8 @@ type versionDoc struct {
 	// Digest tells whether the same version is given again. It is a batch.SlowDigest, because the body may hold secrets.
 	Digest []byte `json:"digest"`
 	Body   []byte `json:"body"`
+	// DigestWithoutWindow is set if the version has a window, so that it can get another window for other machines.
+	DigestWithoutWindow []byte `json:"digest_without_window,omitempty"`
 	// OwnFiles is body.Files, sealed for the job that has uploaded them, so that its next version can have a patch.
 	OwnFiles []byte `json:"own_files,omitempty"`
 
@@ -163,7 +165,11 @@ type body struct {
 	Machines Selection             `json:"machines"`
 	Files    *depot.KeptFiles      `json:"files,omitempty"`
 	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
+	// PlainEnv means that no variable comes from --env-file. Older programs do not say that, so their variables count as secrets.
+	PlainEnv bool `json:"plain_env,omitempty"`
 }
+
+func (w *body) hasSecretEnv() bool { return len(w.Env) > 0 && !w.PlainEnv }
 
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
 func (body) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[release]") }
@@ -201,7 +207,7 @@ type indexDoc struct {
 type entriesDoc struct {
 	header
 	At     time.Time `json:"at"`     // of two entries with one name, the earlier counts
-	Sealed []byte    `json:"sealed"` // a map[string]eachEntry, by the name of the machine
+	Sealed []byte    `json:"sealed"` // a map[string]eachEntry, by the name of the machine, or by KEY=VALUE
 }
 
 type copiesDoc struct {

@@ -34,7 +34,7 @@ type eachSet struct {
 	now     time.Time
 	setID
 
-	entries map[string]eachEntry       // by the name of the machine; nil until they are read
+	entries map[string]eachEntry       // by the name of the machine, or by KEY=VALUE; nil until they are read
 	copies  map[string]*wire.OrderEach // by copyTag; likewise
 	recent  map[string]*wire.OrderEach // the copies that are younger than oneTimeFor
 	// The next two have what the depot does not have yet.
@@ -46,7 +46,8 @@ func newEachSet(s *shelf, r *Release, id setID, now time.Time) *eachSet {
 	return &eachSet{shelf: s, release: r, now: now, setID: id, newEntries: map[string]eachEntry{}, newCopies: map[string]*wire.OrderEach{}}
 }
 
-// copyTag names the copy for a machine. It tells nothing to somebody who lacks the address.
+// copyTag names a machine's copy of the entry with this name. It tells nothing to somebody who lacks the address. The copy of a
+// label's entry is found only while the machine has that label.
 func copyTag(address order.Address, name string) string {
 	sum := sha256.Sum256([]byte(address.String() + "\x00" + name))
 	return hex.EncodeToString(sum[:16])
@@ -123,6 +124,9 @@ func (s *eachSet) noteUnknown() {
 	unknown := maps.Clone(s.newEntries)
 	for _, m := range s.release.machines {
 		delete(unknown, m.Name)
+		for key, value := range m.Labels {
+			delete(unknown, key+"="+value)
+		}
 	}
 	if len(unknown) > 0 {
 		s.shelf.client.Progress.Notef("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
@@ -143,11 +147,11 @@ func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed ma
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if wire.CheckName(name) != nil || batch.IsStray(name) && s.release.machineNamed(name) == nil {
+		if !batch.IsEntryName(name) || batch.IsStray(name) && s.release.machineNamed(name) == nil {
 			continue
 		}
 		archive, err := dir.Archive(name, s.EachName)
-		if err != nil && s.release.machineNamed(name) == nil {
+		if err != nil && !s.release.hasMachineFor(name) {
 			s.shelf.client.Progress.Notef("fleet: skipping %s, which is not the name of a machine: %s", name, err)
 			continue
 		}
@@ -173,24 +177,27 @@ func (s *eachSet) source(ctx context.Context) batch.EachSource {
 		if err := s.readCopies(ctx); err != nil {
 			return nil, err
 		}
-		tag := copyTag(to.Address, to.Name)
-		if each := s.copies[tag]; each != nil && each.Name == s.EachName {
+		if each := s.copyOf(to.Address, to.Name); each != nil {
 			return each, nil
 		}
 		if to.Unjoined != nil {
-			return nil, to.Unjoined
+			return s.storedCopy(to)
 		}
 		err := s.readEntries(ctx)
 		if errors.Is(err, errNoTeamKey) {
-			return s.copyForAdmission(to)
+			return s.storedCopy(to)
 		}
 		if err != nil {
 			return nil, err
 		}
-		e, has := s.entries[to.Name]
-		if !has {
-			return nil, s.errNoEntry(to.Name)
+		name, err := s.choose(to.Name, to.Labels)
+		if err != nil {
+			return nil, err
 		}
+		if each := s.copyOf(to.Address, name); each != nil {
+			return each, nil
+		}
+		e, tag := s.entries[name], copyTag(to.Address, name)
 		each, err := batch.SealEach(s.EachName, e.Archive, e.Digest, to.Address)
 		if err != nil {
 			return nil, err
@@ -198,6 +205,44 @@ func (s *eachSet) source(ctx context.Context) batch.EachSource {
 		s.copies[tag], s.newCopies[tag] = each, each
 		return each, nil
 	}
+}
+
+// copyOf returns nil if nobody has sealed the entry with this name for the address.
+func (s *eachSet) copyOf(address order.Address, name string) *wire.OrderEach {
+	if each := s.copies[copyTag(address, name)]; each != nil && each.Name == s.EachName {
+		return each
+	}
+	return nil
+}
+
+// isSealedFor reports whether a machine has a copy of the entry with this name, for its present address or its admission.
+func (s *eachSet) isSealedFor(to batch.EachReceiver, name string) bool {
+	return s.copyOf(to.Address, name) != nil || s.copyOf(to.OneTime, name) != nil
+}
+
+// choose returns the name of a machine's entry. The entries must have been read.
+func (s *eachSet) choose(machine string, labels map[string]string) (string, error) {
+	exists := func(name string) bool { return s.entries[name].Archive != nil }
+	name, err := batch.ChooseEntry(machine, labels, exists)
+	if err == nil && !exists(name) {
+		return "", s.errNoEntry(machine)
+	}
+	return name, err
+}
+
+// storedCopy returns a machine's entry for a command that cannot or must not seal a new copy.
+func (s *eachSet) storedCopy(to batch.EachReceiver) (*wire.OrderEach, error) {
+	name, err := batch.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.isSealedFor(to, name) })
+	if err != nil {
+		return nil, err
+	}
+	if each := s.copyOf(to.Address, name); each != nil {
+		return each, nil
+	}
+	if to.Unjoined != nil {
+		return nil, to.Unjoined
+	}
+	return s.copyForAdmission(copyTag(to.OneTime, name))
 }
 
 func (s *eachSet) errNoEntry(name string) error {
@@ -210,8 +255,7 @@ func (s *eachSet) errNoEntry(name string) error {
 }
 
 // copyForAdmission returns the copy that a member sealed before the machine joined. A job cannot seal a new copy.
-func (s *eachSet) copyForAdmission(to batch.EachReceiver) (*wire.OrderEach, error) {
-	tag := copyTag(to.OneTime, to.Name)
+func (s *eachSet) copyForAdmission(tag string) (*wire.OrderEach, error) {
 	if each := s.recent[tag]; each != nil && each.Name == s.EachName {
 		return each, nil
 	}

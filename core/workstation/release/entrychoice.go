@@ -96,9 +96,17 @@ func (r *Release) decideSetUse(source, installing *Revision, m *machine) setUse 
 	return readSet
 }
 
+// takeEntry looks for a machine's entry in one set, by its name and by these labels. It keeps the entry that it has found last.
+type takeEntry func(set *eachSet, labels map[string]string) error
+
 // findEntry calls take() with the sets of setsFor, until one has the machine's entry. It returns the number of that entry.
-func (s *sender) findEntry(r *Release, v *Revision, m *machine, take func(*eachSet) error) (number int64, missing error) {
-	for _, revision := range r.setsFor(v, m) {
+func (s *sender) findEntry(r *Release, v *Revision, m *machine, take takeEntry) (number int64, missing error) {
+	var labels map[string]string
+	if m != nil {
+		labels = m.Labels
+	}
+	sources := r.setsFor(v, m)
+	for i, revision := range sources {
 		switch r.decideSetUse(revision, v, m) {
 		case skipSet:
 		case skipOutOfReach:
@@ -109,7 +117,10 @@ func (s *sender) findEntry(r *Release, v *Revision, m *machine, take func(*eachS
 		case stopAtHeldSet:
 			return 0, r.checkEntries(revision)
 		case readSet:
-			err := take(s.entriesOf(r, revision))
+			err := take(s.entriesOf(r, revision), labels)
+			if err == nil && revision.NewEntries {
+				err = s.preferOwnEntry(r, v, m, sources[i:], take)
+			}
 			if fault.CodeOf(err) != batch.CodeNoEntry {
 				return max(number, revision.Entries), err
 			}
@@ -117,4 +128,20 @@ func (s *sender) findEntry(r *Release, v *Revision, m *machine, take func(*eachS
 		}
 	}
 	return 0, cmp.Or(missing, r.checkEntries(v))
+}
+
+// preferOwnEntry keeps the replaced entry of a label from hiding a machine's own entry. Only a version's --each ends that entry.
+func (s *sender) preferOwnEntry(r *Release, v *Revision, m *machine, sources []*Revision, take takeEntry) error {
+	for _, source := range sources {
+		if r.decideSetUse(source, v, m) == readSet {
+			err := take(s.entriesOf(r, source), nil)
+			if code := fault.CodeOf(err); code != batch.CodeNoEntry && code != batch.CodeWithheld {
+				return err
+			}
+		}
+		if !source.NewEntries {
+			break
+		}
+	}
+	return nil
 }

@@ -66,7 +66,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 			m = nil
 		}
 		var chosen int64
-		number, err := newSender(nil, nil).findEntry(r, r.revision(c.installs), m, func(set *eachSet) error {
+		number, err := newSender(nil, nil).findEntry(r, r.revision(c.installs), m, func(set *eachSet, _ map[string]string) error {
 			if slices.Contains(c.lacking, set.Entries) {
 				return set.errNoEntry("stable")
 			}

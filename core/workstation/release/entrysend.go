@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -27,8 +28,10 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Revision) batch.
 	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
 		m := byName[to.Name]
 		var each *wire.OrderEach
-		number, err := s.findEntry(r, v, m, func(set *eachSet) (err error) {
-			each, err = set.source(ctx)(to)
+		number, err := s.findEntry(r, v, m, func(set *eachSet, labels map[string]string) error {
+			to.Labels = labels
+			found, err := set.source(ctx)(to)
+			each = cmp.Or(found, each)
 			return err
 		})
 		if err != nil {
@@ -45,21 +48,28 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Revision) batch.
 	}
 }
 
-// entryOf returns the archive that the machine with this name gets with a version, or nil.
-func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name string) (archive []byte, _ error) {
-	_, err := s.findEntry(r, v, r.machineNamed(name), func(set *eachSet) error {
+// namedEntry is an archive with its name in the directory of --each.
+type namedEntry struct {
+	name    string
+	archive []byte
+}
+
+// entryOf returns the entry that the machine or label with this name has for a version. It is empty if there is none.
+func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name string) (entry namedEntry, _ error) {
+	_, err := s.findEntry(r, v, r.machineNamed(name), func(set *eachSet, labels map[string]string) error {
 		if err := set.readEntries(ctx); err != nil {
 			return err
 		}
-		if archive = set.entries[name].Archive; archive == nil {
-			return set.errNoEntry(name)
+		chosen, err := set.choose(name, labels)
+		if err == nil {
+			entry = namedEntry{chosen, set.entries[chosen].Archive}
 		}
-		return nil
+		return err
 	})
 	if fault.CodeOf(err) == batch.CodeNoEntry {
-		return nil, nil
+		return namedEntry{}, nil
 	}
-	return archive, err
+	return entry, err
 }
 
 // addEntries adds the entries of a directory that a version lacks. It returns an error if a machine has another entry.
@@ -75,8 +85,8 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir ba
 		switch {
 		case err != nil:
 			return err
-		case batch.SameEntry(current, others[name]):
-		case r.machineNamed(name) == nil:
+		case batch.SameEntry(current.archive, others[name]):
+		case !r.hasMachineFor(name):
 			unused = append(unused, name)
 		default:
 			changed = append(changed, name)
@@ -85,7 +95,11 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir ba
 	if len(changed) > 0 {
 		sync := []string{"release", "sync", r.Name, "--each", string(dir)}
 		again := slices.Clone(sync)
-		for _, names := range nameset.Fold(changed) {
+		selection := nameset.Fold(changed)
+		if i := slices.IndexFunc(changed, batch.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
+			selection = changed[i : i+1]
+		}
+		for _, names := range selection {
 			again = append(again, "--again", names)
 		}
 		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s", view.Names(changed)).
@@ -145,7 +159,7 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		if err != nil {
 			continue
 		}
-		if _, err := source(to); err != nil && !slices.Contains([]string{batch.CodeNoEntry, batch.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
+		if _, err := source(to); err != nil && !slices.Contains([]string{batch.CodeNoEntry, batch.CodeEntryAmbiguous, batch.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
 			return err
 		}
 	}

@@ -118,13 +118,18 @@ func (b *Book) writeEntries(ctx context.Context, r *Release, v *Revision, dir st
 		return err
 	}
 	names := slices.AppendSeq(labelsOf(r.machines), maps.Keys(own.entries))
+	for _, m := range r.machines {
+		for key, value := range m.Labels {
+			names = append(names, key+"="+value)
+		}
+	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		archive, err := b.sender.entryOf(ctx, r, v, name)
-		if err == nil && archive != nil && wire.CheckName(name) == nil {
-			err = unpackEntry(archive, dir, filepath.Join(dir, "each", name))
+		entry, err := b.sender.entryOf(ctx, r, v, name)
+		if err == nil && entry.name == name && batch.IsEntryName(name) {
+			err = unpackEntry(entry.archive, dir, filepath.Join(dir, "each", name))
 		}
-		if err != nil {
+		if err != nil && fault.CodeOf(err) != batch.CodeEntryAmbiguous {
 			return fmt.Errorf("cannot write the entry of %s: %w", printable.Line(name), err)
 		}
 	}

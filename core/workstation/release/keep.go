@@ -18,6 +18,11 @@ import (
 // inUse returns the revisions that machines get now or after one rollback, and the revisions that supply their entries.
 func (r *Release) inUse() []*Revision {
 	withFiles := r.needed(fewestGood)
+	for _, m := range r.machines {
+		if v := r.frozenAt(m); v != nil && !slices.Contains(withFiles, v) {
+			withFiles = append(withFiles, v, cmp.Or(v.base, v))
+		}
+	}
 	sets := r.neededSets(withFiles)
 	return slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool {
 		ownsSet := sets[v.Number] && isGood(v) && r.rights.wasFull(v.EntriesBy)

@@ -68,6 +68,7 @@ type Counts struct {
 	Failed    int `json:"failed"`
 	Unhealthy int `json:"unhealthy"`
 	Ahead     int `json:"ahead"`
+	Frozen    int `json:"frozen,omitempty"`
 }
 
 func (c *Counts) add(state string) {
@@ -82,6 +83,8 @@ func (c *Counts) add(state string) {
 		c.Unhealthy++
 	case standing.Ahead:
 		c.Ahead++
+	case standing.Frozen:
+		c.Frozen++
 	}
 }
 
@@ -195,8 +198,8 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 			counts[ring] = new(Counts)
 		}
 		problem = cmp.Or(problem, r.checkAfterGaps(ring))
-		counts[ring].add(m.State)
-		sum.Counts.add(m.State)
+		counts[ring].add(m.shownState())
+		sum.Counts.add(m.shownState())
 		described := m.describe()
 		described.Remedy = r.remedyFor(m)
 		described.MayLackPromotion = r.mayLackPromotion(m)
@@ -242,7 +245,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 // remedyFor asks the code that plans a sync, so that a hint names only a command that does something.
 func (r *Release) remedyFor(m machineState) string {
 	switch {
-	case standing.IsOpen(m.Order):
+	case standing.IsOpen(m.Order), m.shownState() == standing.Frozen:
 		return ""
 	case r.hasLostEntry(m):
 		return RemedyEach
@@ -274,7 +277,7 @@ func (r *Release) rollbackArgs(machine string) []string {
 }
 
 func (s machineState) describe() MachineSummary {
-	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.State, Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
+	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.shownState(), Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
 	sum.Lost = s.lost
 	sum.FailsCheck = s.failsCheck()
 	next := s.Order

@@ -65,6 +65,9 @@ func (s *sender) planRevision(ctx context.Context, r *Release, d *delivery) (*Pl
 	if err != nil {
 		return nil, err
 	}
+	if len(ready.machines) == 0 && len(ready.frozen) > 0 && d.version.hasBatch() {
+		return nil, errAllFrozen(d.version, ready.frozen)
+	}
 	plan := &Plan{Version: d.version.Mark(), For: d.body.Machines}
 	plan.addBatch(ready)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }
@@ -122,6 +125,11 @@ func (s *sender) storeParts(ctx context.Context, r *Release, v *Revision, ready 
 	}
 	if v.Digest, err = work.digest(v); err != nil {
 		return err
+	}
+	if !work.Work.Window.IsZero() {
+		if v.DigestWithoutWindow, err = work.withoutWindow().digest(v); err != nil {
+			return err
+		}
 	}
 	v.Body, err = seal(s.shelf, work)
 	return err

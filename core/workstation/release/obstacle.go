@@ -29,7 +29,7 @@ func (b *Book) addObstacles(ctx context.Context, sum *Summary) {
 	states, _ := r.survey() // the summary begins with these machines, in this sequence
 	for i, m := range states {
 		planned := sum.Machines[i].Remedy
-		if m.target == nil || planned == RemedyEach {
+		if m.target == nil || m.target.body == nil || planned == RemedyEach {
 			continue
 		}
 		// A restore can lose an entry that was added later, and only the machine's next order would show that.
@@ -41,17 +41,20 @@ func (b *Book) addObstacles(ctx context.Context, sum *Summary) {
 
 // obstacle returns why a sync cannot give a machine its good version, or nil.
 func (b *Book) obstacle(ctx context.Context, r *Release, m machineState) error {
-	if err := r.checkFiles(m.target); err != nil || m.target.Entries == 0 {
+	if err := r.checkFiles(m.target); err != nil || (m.target.Entries == 0 && !m.target.body.hasSecretEnv()) {
 		return err
 	}
 	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
 		return fault.New(fault.Refused, batch.CodeWithheld, "nobody has confirmed %s", m.label())
 	}
+	if m.target.Entries == 0 {
+		return nil
+	}
 	if m.report.Admission != nil {
 		return fault.New(fault.Refused, CodeUnjoined, "%s has not joined yet", m.label())
 	}
-	archive, err := b.sender.entryOf(ctx, r, m.target, m.Name)
-	if err == nil && archive == nil {
+	entry, err := b.sender.entryOf(ctx, r, m.target, m.Name)
+	if err == nil && entry.archive == nil {
 		return fault.New(fault.NotFound, batch.CodeNoEntry, "%s has no files of --each for %s", r.Name, m.label())
 	}
 	return err

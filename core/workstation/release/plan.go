@@ -7,9 +7,11 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // Plan is what a command will do to the machines of one release. Making a plan runs every check that needs no signature
@@ -20,6 +22,8 @@ type Plan struct {
 	Restores wire.ReleaseMark // the earlier version that a rollback publishes again, if any
 	Outcomes []Outcome
 	Warnings []string
+	// Hints has commands that the person may want to run next.
+	Hints []remedy.Step
 	// Doubt says why the person may not have meant this plan, or is empty. A command then asks at a terminal, and
 	// warns in a script.
 	Doubt string
@@ -53,10 +57,11 @@ var actions = []Action{Installs, RenewsCheck, Leaves, CancelsOrder, Unchanged, S
 
 // Effect is an action with its versions.
 type Effect struct {
-	Action Action `json:"action"`
-	From   string `json:"from"`         // the installed version; empty if there is none
-	To     string `json:"to,omitempty"` // the version of the order
-	Reason string `json:"reason,omitempty"`
+	Action Action           `json:"action"`
+	From   string           `json:"from"`         // the installed version; empty if there is none
+	To     string           `json:"to,omitempty"` // the version of the order
+	Reason string           `json:"reason,omitempty"`
+	Window wire.DailyWindow `json:"window,omitempty"` // of the order
 }
 
 // Outcome is an effect on one machine. A machine with two orders has two outcomes.
@@ -113,12 +118,25 @@ func (p *Plan) addBatch(ready *prepared) {
 		if a.Err != nil {
 			p.add(byID[a.ID], Outcome{Effect: skippedFor(a.Err), Err: a.Err})
 		} else {
-			p.add(byID[a.ID], Outcome{Effect: Effect{Action: ready.action(), To: ready.version.Version}})
+			p.add(byID[a.ID], Outcome{Effect: ready.effectOn(a)})
 		}
 	}
 	for _, a := range ready.orders.Withheld {
 		p.add(byID[a.ID], Outcome{Effect: skippedFor(a.Err)})
 	}
+	for _, m := range ready.frozen {
+		p.add(m, Outcome{Effect: frozenEffect(m, p.Version.Name)})
+	}
+	p.Warnings = append(p.Warnings, ready.freezeWarnings()...)
+}
+
+// effectOn describes the order of one machine.
+func (ready *prepared) effectOn(a *batch.Addressee) Effect {
+	e := Effect{Action: ready.action(), To: ready.version.Version, Window: a.Window().Window}
+	if !e.Window.IsZero() {
+		e.Reason = "in the window " + a.Window().Describe(ready.body.Work.NotBefore)
+	}
+	return e
 }
 
 func skippedFor(err error) Effect {

@@ -53,7 +53,8 @@ type Promotion struct {
 
 	machines []*machine // those that get an order
 	warnings []string
-	doubt    string // see Plan.Doubt
+	typed    Selection // see delivery
+	doubt    string    // see Plan.Doubt
 }
 
 // ChoosePromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
@@ -86,6 +87,7 @@ func (r *Release) ChoosePromotion(version string, typed *Selection) (p Promotion
 			return p, err
 		}
 		p.For = *typed
+		p.typed = *typed
 	case len(earlier) > 0:
 		p.For = anyOf(earlier)
 	case len(own) > 0:
@@ -115,7 +117,7 @@ func (r *Release) ChoosePromotion(version string, typed *Selection) (p Promotion
 		return p, r.checkNotOvertaken(v, selected)
 	}
 	p.warnings = warnings
-	if rings := r.describeRings(p.machines); typed == nil && len(rings) > 1 {
+	if rings := r.describeRings(r.unfrozen(p.machines, p.typed)); typed == nil && len(rings) > 1 {
 		p.doubt = fmt.Sprintf("without a selection, %s goes to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
 	}
 	return p, nil
@@ -226,22 +228,25 @@ func (b *Book) PlanPromote(ctx context.Context, r *Release, p Promotion, opts Pr
 		work.Work.Life = orderLife
 	}
 	work.Machines = p.For
-	work.Pacing = opts.Pacing(len(p.machines), work.Work.Phases != nil)
+	orders := len(r.unfrozen(p.machines, p.typed))
+	work.Pacing = opts.Pacing(orders, work.Work.Phases != nil)
 	v, err := b.sender.newVersion(ctx, r, base.Version, work)
 	if err != nil {
 		return nil, err
 	}
 	v.base, v.Promotes = base, base.Number
 	v.Files, v.setID = base.Files, base.setID
-	v.NoOrders = len(p.machines) == 0
+	v.NoOrders = orders == 0
 	work.Work.Release = new(v.Mark())
 	d.version = v
+	d.typed = p.typed
+	d.windowChosen = opts.Window.DailySet
 	d.withEach, d.expiryChosen = opts.WithEach, opts.Window.ExpiresSet
 	plan, err := b.sender.planRevision(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
-	plan.Warnings = slices.Concat(p.warnings, r.downgradeNotes(plan), r.windowNotes(work.Work, p.machines))
+	plan.Warnings = slices.Concat(plan.Warnings, p.warnings, r.downgradeNotes(plan), r.windowNotes(work.Work, p.machines))
 	plan.Doubt = p.doubt
 	plan.addOthers(r)
 	return plan, nil

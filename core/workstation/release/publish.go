@@ -26,6 +26,7 @@ type Draft struct {
 	Pacing        func(machines int) wire.Pacing
 	Only          bool // machines outside the selection leave the release
 	AcceptGap     bool // publish although the depot lacks a version
+	HasEnvFile    bool
 }
 
 const codeDiffers = "version_differs"
@@ -93,7 +94,7 @@ func (b *Book) PlanPublish(ctx context.Context, draft Draft) (*Plan, error) {
 			return nil, err
 		}
 	}
-	plan.Warnings = append(r.downgradeNotes(plan), r.windowNotes(draft.Job.Work, machines)...)
+	plan.Warnings = slices.Concat(plan.Warnings, r.downgradeNotes(plan), r.windowNotes(draft.Job.Work, machines))
 	plan.addUnchanged(machines)
 	if draft.Only || !r.rings {
 		r.addDropped(plan, draft)
@@ -158,10 +159,11 @@ func (b *Book) planDraft(ctx context.Context, r *Release, draft Draft, machines 
 			return nil, err
 		}
 	}
-	work := &body{Work: draft.Job.Work, Env: draft.Job.Values.Env, Input: draft.Job.Values.Input, Pacing: draft.Pacing(len(machines)), Machines: draft.Machines}
+	work := &body{Work: draft.Job.Work, Env: draft.Job.Values.Env, Input: draft.Job.Values.Input, Pacing: draft.Pacing(len(r.unfrozen(machines, draft.Machines))), Machines: draft.Machines}
 	work.Work.InTurn = true
-	if earlier := r.publication(draft.Version); earlier != nil {
-		if err := checkSame(earlier, draft, work); err != nil {
+	work.PlainEnv = len(work.Env) > 0 && !draft.HasEnvFile
+	if earlier := b.earlierPublication(r, draft); earlier != nil {
+		if err := b.checkSame(r, earlier, draft, work); err != nil {
 			return nil, err
 		}
 		if b.repeats(r, earlier, draft) {
@@ -194,6 +196,7 @@ func (b *Book) planDraft(ctx context.Context, r *Release, draft Draft, machines 
 	}
 	d := newDelivery(v, machines)
 	d.takeOptions(draft.Job)
+	d.typed = draft.Machines
 	d.files = draft.Job.Files
 	return b.sender.planRevision(ctx, r, d)
 }
@@ -205,6 +208,7 @@ func (d *delivery) takeOptions(typed batch.Job) {
 	d.body.Work.Life = typed.Work.Life
 	d.expiryChosen = typed.ExpiryChosen
 	d.withEach = typed.WithEach
+	d.windowChosen = typed.WindowChosen
 }
 
 // lastNamed returns the latest version with this name since the release was last removed, or nil.
@@ -223,6 +227,16 @@ func (r *Release) publication(name string) *Revision {
 		return cmp.Or(v.base, v)
 	}
 	return last
+}
+
+// earlierPublication is like Release.publication. If the version was published for several rings, it prefers the publication
+// that the draft repeats.
+func (b *Book) earlierPublication(r *Release, draft Draft) *Revision {
+	last := r.publication(draft.Version)
+	ofOtherRing := find(r.history(), func(v *Revision) bool {
+		return v.Version == draft.Version && v.Promotes == 0 && !bytes.Equal(v.Scope, last.Scope) && b.repeats(r, v, draft)
+	})
+	return cmp.Or(ofOtherRing, last)
 }
 
 // repeats reports whether a draft only adds missing orders to the version with its name, which can be nil. With rings,
@@ -259,6 +273,7 @@ func (w body) digest(v *Revision) ([]byte, error) {
 	}
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Patch = nil
+	w.PlainEnv = false
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.GuardFiles = false
 	w.Work.NotBefore = time.Time{}
@@ -268,15 +283,25 @@ func (w body) digest(v *Revision) ([]byte, error) {
 	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err
 }
 
-// checkSame returns an error unless a draft does what the version with its name does.
-func checkSame(v *Revision, draft Draft, work *body) (err error) {
+func (w body) withoutWindow() body {
+	w.Work.Window = ""
+	return w
+}
+
+// checkSame returns an error unless a draft does what the version with its name does. Other machines can get another window.
+func (b *Book) checkSame(r *Release, v *Revision, draft Draft, work *body) (err error) {
 	if len(work.Work.Files) > 0 {
 		if work.Work.FilesSHA256, err = batch.FilesDigest(draft.Job.Files); err != nil {
 			return err
 		}
 	}
 	digest, err := work.digest(v)
-	if err == nil && (!bytes.Equal(digest, v.Digest) || draft.Each != "" && v.Entries == 0) {
+	same := bytes.Equal(digest, v.Digest)
+	if !same && v.Rings && !bytes.Equal(v.Scope, b.shelf.scopeOf(r, draft.Machines)) {
+		digest, err = work.withoutWindow().digest(v)
+		same = bytes.Equal(digest, v.Digest) || bytes.Equal(digest, v.DigestWithoutWindow)
+	}
+	if err == nil && (!same || draft.Each != "" && v.Entries == 0) {
 		return fault.New(fault.Refused, codeDiffers, "%s is published with other scripts, files, options or machines, and a version never changes", v.Mark()).
 			WithSteps(remedy.Fix("publish this under a new version"))
 	}

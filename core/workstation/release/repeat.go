@@ -54,13 +54,14 @@ func (r *Release) planRepetition(given *Revision, draft Draft, work *body, machi
 		repeat.delivery = newRound(&v, lacking, v.batch, now)
 	}
 	repeat.takeOptions(draft.Job)
+	repeat.typed = draft.Machines
 	if isJob {
 		repeat.files = draft.Job.Files
 		repeat.uploadsOwnFiles = true
 	} else {
 		repeat.addEntries = draft.Each
 	}
-	if len(lacking) == 0 || !repeat.catchesUp { // a command follows one batch
+	if len(r.unfrozen(lacking, draft.Machines)) == 0 || !repeat.catchesUp { // a command follows one batch
 		repeat.waiting = keep(machines, func(m *machine) bool { return standing.IsOpen(m.orderFor(&v)) && m.orderFor(&v).Batch == v.batchID() })
 	}
 	return repeat, nil

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // RetryOptions says what a retry repeats, and when.
@@ -38,6 +39,12 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 	ready, err := b.sender.prepare(ctx, r, d)
 	if err != nil {
 		return Sent{}, err
+	}
+	if len(ready.frozen) > 0 {
+		b.client.Progress.Notef("fleet: skipping the frozen machines %s", view.Names(labelsOf(ready.frozen)))
+	}
+	for _, warning := range ready.freezeWarnings() {
+		b.client.Progress.Notef("fleet: %s", warning)
 	}
 	return b.sender.send(ctx, r, ready)
 }
@@ -79,6 +86,8 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 		return d, nil
 	}
 	d.withEach = opts.WithEach
+	d.typed = v.typedSelection()
+	d.windowChosen = opts.Window.DailySet
 	d.expiryChosen = opts.Window.ExpiresSet
 	return d, opts.Window.Apply(&d.body.Work, now)
 }

@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -79,6 +81,12 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 	job.WithEach = d.withEach
 	job.ExpiryChosen = d.expiryChosen
 	job.Files = d.files
+	job.SecretEnv = v.body.hasSecretEnv()
+	job.WindowChosen = d.windowChosen
+	job.Updates = map[string]bool{}
+	for _, m := range d.machines {
+		job.Updates[m.ID] = d.changesVersion() && m.has(r.Name).Version != ""
+	}
 	job.Filter = d.body.Machines.filter()
 	if v.Entries != 0 {
 		job.Each = s.eachSource(ctx, r, v)
@@ -98,6 +106,11 @@ func (s *sender) chooseWindow(d *delivery, typed batch.Window) error {
 	if kept := d.body.Work.Window; !typed.DailySet && !kept.IsZero() {
 		s.client.Progress.Notef("fleet: the orders of %s wait for its window %s; to start at once, add --window any", d.version.Mark(), kept)
 	}
+	followsLabels := !typed.DailySet && d.body.Work.Window.IsZero() && d.changesVersion()
+	if followsLabels && slices.ContainsFunc(d.machines, func(m *machine) bool { return m.Labels[naming.WindowLabel] != "" }) {
+		s.client.Progress.Notef("fleet: machines change their version only in their %s; to start at once, add --window any", naming.WindowLabel)
+	}
+	d.windowChosen = typed.DailySet
 	return typed.ApplyDaily(&d.body.Work)
 }
 
@@ -134,10 +147,12 @@ type prepared struct {
 	*delivery
 	request batch.Request
 	orders  *batch.Plan
+	frozen  []*machine // they have left the delivery
 }
 
 // prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
 func (s *sender) prepare(ctx context.Context, r *Release, d *delivery) (*prepared, error) {
+	frozen := d.dropFrozen()
 	request, err := s.newRequest(ctx, r, d)
 	if err != nil {
 		return nil, err
@@ -149,7 +164,7 @@ func (s *sender) prepare(ctx context.Context, r *Release, d *delivery) (*prepare
 	if err != nil {
 		return nil, err
 	}
-	return &prepared{d, request, orders}, orders.Check()
+	return &prepared{d, request, orders, frozen}, orders.Check()
 }
 
 // storeForOrders writes what the depot must have before the plane gets further orders for a version.

@@ -40,6 +40,7 @@ func (r *Release) survey() (machines []machineState, _ error) {
 }
 
 func (r *Release) stateOf(m *machine, a assignment) machineState {
+	a = r.pin(m, a)
 	has := m.has(r.Name)
 	versions := standing.Release{Latest: a.latest.Mark(), Trying: a.latest.state == Unproven}
 	if a.target != nil {
@@ -53,6 +54,9 @@ func (r *Release) stateOf(m *machine, a assignment) machineState {
 		}
 	}
 	s := machineState{m, versions.Of(has, m.report.Orders), a, has, lost}
+	if m.isFrozen(r.Name) {
+		s.Lacks, s.Renew = false, false
+	}
 	installed := r.revision(has.Number)
 	repeat := m.repeatOf(r.Name)
 	switch {
@@ -95,6 +99,8 @@ func (s machineState) why() string {
 		return fmt.Sprintf("%s ended with exit code %d", view.Clean(s.Order.Release.Version), *s.Order.Exit)
 	case s.Order != nil:
 		return view.Clean(s.Order.Release.Version) + " " + view.OrderState(*s.Order)
+	case s.shownState() == standing.Frozen:
+		return ""
 	case s.State == standing.Failed:
 		return "has " + view.Clean(s.has.Version) + ", which is not good"
 	case s.lost && !s.has.CheckStopped:

@@ -25,12 +25,14 @@ type Sync struct {
 	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
 	Again  *Selection
 	Window batch.Window // only its Daily counts, and only with Again
-	// Relabel is a change of labels that a dry run assumes for the machines in Only. It can be nil.
+	// Relabel is the command's change of labels for the machines in Only, or nil. A dry run assumes it.
 	Relabel *wire.LabelRequest
 	// Show gets the plan of each release before its orders are submitted. It can be nil.
 	Show func(*Plan)
 
 	kept map[int64]bool // the numbers of the versions that have just got a new author
+	// hotfixes has the versions whose waiting orders this sync replaces, although their machines are frozen.
+	hotfixes map[*machine][]*Revision
 }
 
 func (s Sync) concerns(m *machine) bool { return s.Only == nil || s.Only[m.ID] }
@@ -44,7 +46,7 @@ type Step struct {
 	Machines []string `json:"machines"`
 	// CheckOnly means that the orders install nothing, and only restore the version's check.
 	CheckOnly bool `json:"check_only,omitempty"`
-	// Cancelled names the machines whose waiting orders were cancelled, because the version no longer selects them.
+	// Cancelled names the machines whose waiting orders were cancelled, because they no longer apply.
 	Cancelled []string          `json:"cancelled,omitempty"`
 	ExpiresAt wire.Time         `json:"expires_at,omitzero"`
 	Missed    []Miss            `json:"missed,omitempty"`
@@ -80,6 +82,9 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 		}
 	}
 	if opts.Relabel != nil {
+		b.noteUnknownFreeze(opts.Relabel.Set)
+	}
+	if opts.Relabel != nil && b.client.DryRun {
 		b.assumeLabels(opts)
 	}
 	if opts.Again != nil {

@@ -59,6 +59,7 @@ func (r *Release) planSync(opts Sync, now time.Time) (plan syncPlan, _ error) {
 			if len(group) > 0 && unusable == nil {
 				d := need{v, kind}.delivery(group, now)
 				d.withEach = opts.WithEach
+				d.typed = v.typedSelection() // needsOf gives a frozen machine only its hotfix
 				plan.deliveries = append(plan.deliveries, d)
 			}
 		}
@@ -93,6 +94,13 @@ func (r *Release) needsOf(m machineState, opts Sync) (needs []need) {
 	}
 	if m.Renew && m.latest.batch != nil {
 		needs = append(needs, need{m.latest, needsRound})
+	}
+	for _, v := range opts.hotfixes[m.machine] {
+		if isGood(v) {
+			needs = append(needs, need{v, needsVersion})
+		} else if v.batch != nil {
+			needs = append(needs, need{v, needsRound})
+		}
 	}
 	return needs
 }

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // syncRun is the sync of one release. It first plans all cancellations and batches, and then applies them.
@@ -19,6 +21,7 @@ type syncRun struct {
 	departures []departure // those with orders to cancel
 	batches    []*prepared
 	needs      syncPlan
+	moved      map[string]string // see planMoves
 }
 
 func (b *Book) newSyncRun(r *Release, opts Sync) *syncRun {
@@ -30,10 +33,17 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) ([]Step, erro
 	s := b.newSyncRun(r, opts)
 	problem := s.planLeaving(ctx)
 	if problem == nil {
+		problem = s.planMoves(ctx)
+	}
+	if problem == nil {
 		s.planReplacing()
 		problem = s.planCatchUp(ctx)
 	}
 	s.addRest()
+	s.nameNewEntries()
+	if opts.relabels(naming.FreezeLabel) {
+		s.plan.Hints = r.rejoinSteps(s.needs.concerned)
+	}
 	if opts.Show != nil {
 		opts.Show(s.plan)
 	}
@@ -66,16 +76,6 @@ func (s *syncRun) planCancelling(m *machine, orders []wire.OrderRecord) {
 	s.departures = append(s.departures, departure{machine: m, cancels: orders})
 	s.plan.addCancellations(m, orders)
 	m.assumeCancelled(orders...)
-}
-
-// planReplacing cancels the waiting orders of the machines of --again, which have the old entries.
-func (s *syncRun) planReplacing() {
-	if s.opts.Again == nil {
-		return
-	}
-	for _, m := range keep(s.release.machines, s.opts.concerns) {
-		s.planCancelling(m, m.waitingFor(s.release.Name))
-	}
 }
 
 // planCatchUp adds the orders that machines lack.
@@ -122,6 +122,8 @@ func (s *syncRun) addRest() {
 		switch {
 		case len(s.release.needsOf(m, s.opts)) > 0:
 			reasons[m.machine] = "an error prevents its order"
+		case m.shownState() == standing.Frozen:
+			reasons[m.machine] = frozenEffect(m.machine, s.release.Name).Reason
 		case len(s.release.needsOf(m, Sync{Failed: true})) > 0:
 			reasons[m.machine] = "its order has failed, and only fleet release sync --failed repeats it"
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -18,6 +19,9 @@ func (r *Release) windowNotes(work batch.Work, machines []*machine) (notes []str
 	}
 	all := r.candidates()
 	for _, m := range machines {
+		if _, has := m.Labels[naming.WindowLabel]; has {
+			continue
+		}
 		if v := all.assign(m).target; v != nil && v.body != nil && !v.body.Work.Window.IsZero() {
 			return append(notes, fmt.Sprintf("%s has --window %s, and these orders have no window", v.Mark(), v.body.Work.Window))
 		}

@@ -8,7 +8,7 @@ import (
 // WindowFlags returns --window, --not-before and --expires.
 func WindowFlags(w *batch.Window) command.Flags {
 	return command.Flags{
-		command.String(&w.Daily, "window", "", "start only in these `HOURS` of the machine's day, such as 02:00-04:00, or \"any\"").SetAnywhere(&w.DailySet),
+		command.String(&w.Daily, "window", "", "start only in these `HOURS` of the machine's day, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").SetAnywhere(&w.DailySet),
 		command.String(&w.NotBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&w.NotBeforeSet),
 		ExpiresFlag(w),
 	}

@@ -25,8 +25,10 @@ type CatchUp struct {
 	Skip, WithEach bool
 	// ShowsPlan prints the plan of each release that changes.
 	ShowsPlan bool
-	// Assumed is the change of labels in a dry run, or nil. Leave then only says what it would do after that change.
-	Assumed *wire.LabelRequest
+	// Relabel is the command's change of labels, or nil.
+	Relabel *wire.LabelRequest
+	// DryRun means that Leave only says what it would do after that change.
+	DryRun bool
 
 	mu       sync.Mutex
 	machines map[string]bool
@@ -65,12 +67,12 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	if o.WithEach {
 		keepWithEach(steps)
 	}
-	NoteSteps(c, steps, Noting{Withheld: true, DryRun: o.Assumed != nil})
+	NoteSteps(c, steps, Noting{Withheld: true, DryRun: o.DryRun})
 	if err != nil {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
 	}
 	failed := err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil })
-	if failed && o.Assumed == nil {
+	if failed && !o.DryRun {
 		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
 	}
 }
@@ -91,7 +93,7 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	if err != nil || !p.Team().Mode().HasChain() {
 		return nil, nil
 	}
-	dryRun := o.Assumed != nil
+	dryRun := o.DryRun
 	if !dryRun && teamcall.SaveNow(ctx, c, p) != nil {
 		return nil, nil // teamcall.Around tries again, and says why the team lacks the change
 	}
@@ -105,7 +107,7 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Assumed}
+	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Relabel}
 	if o.ShowsPlan {
 		opts.Show = func(plan *release.Plan) {
 			ShowSync(c, plan, dryRun)

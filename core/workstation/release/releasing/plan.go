@@ -35,6 +35,9 @@ func ShowSync(c *command.Call, plan *release.Plan, dryRun bool) {
 		c.Notef("plan for %s:", plan.Version.Name)
 		showChanges(c, plan)
 	}
+	for _, step := range plan.Hints {
+		c.Notef("fleet: %s: %s", step.Text, step.Command)
+	}
 }
 
 func showChanges(c *command.Call, plan *release.Plan) {

@@ -1,0 +1,65 @@
+package machine
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+const ownLabelsHelp = `fleet.window=sun.0200-0400 is the machine's window for new versions and for runs with --reboot,
+in its local time, unless the command has --window. The spelling of that flag works too.
+fleet.freeze=NAME keeps the machine at its version of a release, unless a command names the
+machine. NAME can be "all". Setting either label replaces or cancels the waiting orders of
+releases. Both need an upgraded team. They guard against slips, not against a stolen key, and
+older command lines ignore them.`
+
+// changeLabels are the labels that say when a machine may change.
+var changeLabels = []string{naming.WindowLabel, naming.FreezeLabel}
+
+// checkOwnLabels refuses or names the labels with the prefix "fleet." that would have no effect.
+func checkOwnLabels(c *command.Call, plane *operator.Plane, req wire.LabelRequest) error {
+	for _, key := range slices.Sorted(maps.Keys(req.Set)) {
+		if slices.Contains(changeLabels, key) {
+			if err := plane.Team().Mode().RequireUpgraded("the label " + key); err != nil {
+				return err
+			}
+		}
+		if strings.HasPrefix(key, "fleet.") && !slices.Contains(naming.OwnLabels, key) {
+			c.Notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(naming.OwnLabels, ", "))
+		}
+	}
+	return nil
+}
+
+// noteWaiting lists the waiting orders to which a new window or freeze does not apply.
+func (l *labelling) noteWaiting(ctx context.Context, c *command.Call, machines []lookup.Machine) {
+	if ctx.Err() != nil || !slices.ContainsFunc(changeLabels, func(key string) bool { return l.req.Set[key] != "" }) {
+		return
+	}
+	labelled := map[string]bool{}
+	for _, m := range machines {
+		labelled[m.ID] = true
+	}
+	var names []string
+	err := batch.NewResults(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+		if labelled[o.Machine] && (o.Release == nil || l.catchUp.Skip) {
+			names = append(names, view.OrderName(o))
+		}
+		return nil
+	})
+	if err != nil {
+		c.Notef("fleet: warning: cannot list the waiting orders: %s", err)
+	}
+	if len(names) > 0 {
+		c.Notef("fleet: the label does not change these waiting orders: %s; fleet order cancel ends one", view.Names(names))
+	}
+}

@@ -1,0 +1,60 @@
+package naming
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// These labels say when a machine may change. Only the command line applies them, from the labels that a team has signed.
+const (
+	// WindowLabel has a wire.DailyWindow, for releases and reboots.
+	WindowLabel = "fleet.window"
+	// FreezeLabel has the names of releases with dots between them, or "all".
+	FreezeLabel = "fleet.freeze"
+)
+
+// FreezeAll is the value of FreezeLabel for all releases.
+const FreezeAll = "all"
+
+// OwnLabels has the keys with the prefix "fleet." that mean something.
+var OwnLabels = []string{FreezeLabel, IntervalLabel, SilenceLabel, WindowLabel}
+
+// Window returns the window in WindowLabel. It is zero without that label.
+func Window(labels map[string]string) (wire.DailyWindow, error) {
+	value, has := labels[WindowLabel]
+	if !has {
+		return "", nil
+	}
+	window, err := wire.ParseDailyWindow(value)
+	if err != nil {
+		return "", fmt.Errorf("label %s: the value must be a window such as 0200-0400, sun or mon-fri.2230-0100, not %.64q", WindowLabel, value)
+	}
+	return window, nil
+}
+
+// FrozenReleases returns the names in FreezeLabel.
+func FrozenReleases(labels map[string]string) []string {
+	if value, has := labels[FreezeLabel]; has {
+		return strings.Split(value, ".")
+	}
+	return nil
+}
+
+// Freezes reports whether FreezeLabel covers a release.
+func Freezes(labels map[string]string, release string) bool {
+	names := FrozenReleases(labels)
+	return slices.Contains(names, release) || slices.Contains(names, FreezeAll)
+}
+
+func checkChangeLabels(labels map[string]string) error {
+	for _, name := range FrozenReleases(labels) {
+		if wire.CheckReleaseName(name) != nil {
+			return fmt.Errorf("label %s: the value must be the name of a release, or all, not %.64q", FreezeLabel, labels[FreezeLabel])
+		}
+	}
+	_, err := Window(labels)
+	return err
+}

@@ -1,0 +1,53 @@
+package batch
+
+import (
+	"os"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// CodeEntryAmbiguous is the code of the error for a machine that matches the entries of two labels.
+const CodeEntryAmbiguous = "entry_ambiguous"
+
+// IsLabelEntry reports whether the name of an entry has the form KEY=VALUE.
+func IsLabelEntry(name string) bool {
+	key, value, found := strings.Cut(name, "=")
+	return found && wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil
+}
+
+// IsEntryName reports whether a name can stand for a machine or a label.
+func IsEntryName(name string) bool { return wire.CheckName(name) == nil || IsLabelEntry(name) }
+
+// ChooseEntry returns the name of a machine's entry: its own name if that exists, or else its one label that exists. If
+// nothing exists, it returns the machine's name.
+func ChooseEntry(machine string, labels map[string]string, exists func(name string) bool) (string, error) {
+	if exists(machine) {
+		return machine, nil
+	}
+	var matching []string
+	for key, value := range labels {
+		if name := key + "=" + value; exists(name) {
+			matching = append(matching, name)
+		}
+	}
+	switch len(matching) {
+	case 0:
+		return machine, nil
+	case 1:
+		return matching[0], nil
+	}
+	slices.Sort(matching)
+	return "", fault.New(fault.Refused, CodeEntryAmbiguous, "no order, because the machine matches the entries %s", strings.Join(matching, " and ")).
+		WithSteps(remedy.Fix("remove one of these labels, or add an entry with the machine's name"))
+}
+
+// Choose is ChooseEntry for the entries in the directory.
+func (d EachDir) Choose(machine string, labels map[string]string) (string, error) {
+	return ChooseEntry(machine, labels, d.has)
+}
+
+func (d EachDir) has(name string) bool { return IsEntryName(name) && !lacks(os.DirFS(string(d)), name) }

@@ -1,0 +1,162 @@
+package batch
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// An order has the window of its work, or else the window in its machine's signed label. If that window cannot be read,
+// understood or reached, the machine gets an error and no order.
+
+// CodeWindowUnusable is the code of the error for a window that is not valid, or opens too late.
+const CodeWindowUnusable = "window_unusable"
+
+// MachineWindow is a window in the time zone of one machine.
+type MachineWindow struct {
+	Window    wire.DailyWindow
+	UTCOffset string // the machine's wire.FactUTCOffset, or ""
+}
+
+// NextOpening returns the first time from "start" on at which the window is open. It is unknown without the machine's offset.
+func (w MachineWindow) NextOpening(start time.Time) (_ time.Time, known bool) {
+	sample, err := time.Parse(wire.UTCOffsetLayout, w.UTCOffset)
+	if err != nil {
+		return time.Time{}, false
+	}
+	_, seconds := sample.Zone()
+	return start.Add(w.Window.OpensIn(start.In(time.FixedZone("", seconds)))), true
+}
+
+// Describe returns the window with its next opening in the person's time. notBefore can be zero.
+func (w MachineWindow) Describe(notBefore time.Time) string {
+	now := time.Now()
+	opens, known := w.NextOpening(laterOf(now, notBefore))
+	switch {
+	case !known:
+		return fmt.Sprintf("%s (time zone not reported)", w.Window)
+	case opens.Equal(now):
+		return fmt.Sprintf("%s (UTC%s), open now", w.Window, w.UTCOffset)
+	}
+	return fmt.Sprintf("%s (UTC%s), opens %s", w.Window, w.UTCOffset, opens.Local().Format("Mon 2006-01-02 15:04 MST"))
+}
+
+func laterOf(x, y time.Time) time.Time {
+	if x.After(y) {
+		return x
+	}
+	return y
+}
+
+// The offsets of all time zones lie between these two.
+const westmost, eastmost = -12 * time.Hour, 14 * time.Hour
+
+// mayOpenBetween reports whether the window can be open between two times. Without the machine's offset, any zone counts.
+func (w MachineWindow) mayOpenBetween(start, end time.Time) bool {
+	if opens, known := w.NextOpening(start); known {
+		return opens.Before(end)
+	}
+	return w.Window.OpensIn(start.UTC().Add(westmost)) < end.Sub(start)+eastmost-westmost
+}
+
+// labelsOf returns the labels that the team has signed for a machine.
+func (c *Client) labelsOf(machine string) (map[string]string, error) {
+	if labels, assumed := c.AssumedLabels[machine]; assumed {
+		return labels, nil
+	}
+	entry, err := c.Plane.Entries().Get(machine)
+	return entry.Labels, err
+}
+
+// followsLabel reports whether a machine's order gets the window in naming.WindowLabel.
+func (j *Job) followsLabel(machine string) bool {
+	w := &j.Work
+	switch {
+	case j.WindowChosen, !w.Window.IsZero(), w.Repair:
+		return false
+	case w.Release != nil:
+		return j.Updates[machine]
+	}
+	return w.Phases != nil && w.Phases.Reboot
+}
+
+// readWindowLabels gives each addressee the window of its label.
+func (p *Plan) readWindowLabels() error {
+	for _, a := range p.Addressees {
+		if a.LeftOut != nil || !a.job.followsLabel(a.ID) {
+			continue
+		}
+		labels, err := p.by.labelsOf(a.ID)
+		if err != nil {
+			return err
+		}
+		if a.labelWindow, err = naming.Window(labels); err != nil {
+			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order, because the machine has an invalid %s", err).
+				WithSteps(remedy.Fix("", "label", a.Label(), naming.WindowLabel+"=WINDOW").WithPlaceholder())
+		}
+	}
+	return nil
+}
+
+// work returns the work of the addressee's job, with the window of this machine.
+func (a *Addressee) work() Work {
+	work := a.job.Work
+	work.Window = cmp.Or(work.Window, a.labelWindow)
+	return work
+}
+
+// Window returns the window of the machine's order.
+func (a *Addressee) Window() MachineWindow { return MachineWindow{a.work().Window, a.utcOffset} }
+
+// bucketURLLife is how long S3 accepts a signed URL.
+const bucketURLLife = 7 * 24 * time.Hour
+
+// checkWindows sets the error of each addressee whose order would expire before its window opens.
+func (p *Plan) checkWindows(now time.Time) {
+	for _, a := range withoutError(p.Addressees) {
+		if a.Window().Window.IsZero() {
+			continue
+		}
+		expires := orderFor(a, p.request.Round, now).ExpiresAt.Time
+		a.Err = a.checkOpensBefore(expires, now, "give a later --expires")
+		if a.Err != nil || !a.job.carriesFiles() {
+			continue
+		}
+		if _, builtIn := p.by.Depot.BuiltIn(); !builtIn {
+			a.Err = a.checkOpensBefore(latestExpiry(now.Add(bucketURLLife), now), now, nearerToWindow)
+		}
+	}
+}
+
+const nearerToWindow = "an order with files expires with the URLs of its bucket, so repeat the command nearer to the window"
+
+func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) error {
+	w, notBefore := a.Window(), a.job.Work.NotBefore
+	if w.Window.IsZero() || w.mayOpenBetween(laterOf(now, notBefore), expires) {
+		return nil
+	}
+	return fault.New(fault.Refused, CodeWindowUnusable, "no order, because it would expire at %s, before its window %s", expires.Local().Format(time.DateTime), w.Describe(notBefore)).
+		WithSteps(remedy.Fix(advice), remedy.Fix("or start at once with --window any"))
+}
+
+// noteLabelWindows names the machines whose reboots follow their labels. A release says that in its plan.
+func (p *Plan) noteLabelWindows() {
+	names := map[string][]string{}
+	for _, a := range withoutError(p.Addressees) {
+		if !a.labelWindow.IsZero() && a.job.Work.Release == nil {
+			words := a.Window().Describe(a.job.Work.NotBefore)
+			names[words] = append(names[words], a.Label())
+		}
+	}
+	for _, words := range slices.Sorted(maps.Keys(names)) {
+		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", view.Names(names[words]), naming.WindowLabel, words)
+	}
+}
