@@ -112,6 +112,7 @@ func (b *boot) checkBody() wire.CheckBody {
 	body.Version = programVersion
 	body.OS = "linux"
 	body.Arch = "amd64"
+	body.Facts = map[string]string{wire.FactUTCOffset: "+00:00"}
 	body.Answers = wire.AgentFeatures
 	body.Have = b.store.Status().Have
 	body.Readiness = &wire.CheckReadiness{Blockers: b.health.Blockers()}

@@ -13,6 +13,7 @@
 //     other machines get the versions of the backup.
 //  5. The dry run of a release command names exactly the orders that the command submits (dryrun_test.go).
 //  6. A slip changes no machine, unless fleet has warned of that change (slips_test.go).
+//  7. A machine keeps its version while it is frozen or its window is closed, and fleet stays content (restrictions_test.go).
 //
 // # What is real
 //

@@ -88,6 +88,8 @@ func (w *world) playYear(hands int) {
 	w.settle()
 	w.play(slips[w.seed%len(slips)])
 	w.settle()
+	w.play(restrictions[w.seed%len(restrictions)])
+	w.settle()
 	w.formerPeopleTry()
 }
 
