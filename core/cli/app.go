@@ -54,18 +54,20 @@ func App(getenv func(string) string, b env.Build) *command.App {
 // program returns the program fleet with only the given commands.
 func program(getenv func(string) string, version string, commands []*command.Command) *command.App {
 	return &command.App{
-		Name:      "fleet",
-		Summary:   "manage machines that accept no inbound connections",
-		Version:   version,
-		Flags:     cmdflags.CommonFlags(),
-		Commands:  commands,
-		Topics:    topics,
-		Examples:  examples,
-		ShortHelp: true,
-		JSONNotes: true,
-		Signals:   true,
-		Around:    teamcall.Around,
-		Config:    func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
+		Name:       "fleet",
+		Summary:    "manage machines that accept no inbound connections",
+		Version:    version,
+		Flags:      cmdflags.CommonFlags(),
+		Commands:   commands,
+		Topics:     topics,
+		Examples:   examples,
+		UsualFlags: usualFlags,
+		Guesses:    guesses,
+		ShortHelp:  true,
+		JSONNotes:  true,
+		Signals:    true,
+		Around:     teamcall.Around,
+		Config:     func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }
 

@@ -32,10 +32,12 @@ func help(t *testing.T, words ...string) string {
 	return out.String()
 }
 
-func TestHelpFitsOnOneScreen(t *testing.T) {
+func TestHelpListsEverydayCommandsInGroups(t *testing.T) {
 	short, all := help(t), help(t, "all")
-	if n := strings.Count(short, "\n"); n > 23 {
-		t.Errorf("fleet help has %d lines:\n%s", n, short)
+	for _, want := range []string{"Work on them now:\n  exec ", "\n  cp ", "\n  show "} {
+		if !strings.Contains(short, want) {
+			t.Errorf("fleet help lacks %q:\n%s", want, short)
+		}
 	}
 	if !strings.Contains(short, "fleet help all") {
 		t.Errorf("fleet help does not name fleet help all:\n%s", short)
@@ -89,4 +91,31 @@ func TestEveryCommandHasJSON(t *testing.T) {
 		}
 	}
 	check("fleet", App(noVariables, env.Build{}).Commands)
+}
+
+func printed(line string) (string, int) {
+	var out strings.Builder
+	exit := Main(strings.Fields("fleet "+line), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{})
+	return out.String(), exit
+}
+
+func TestShortHelpExplainsEachUsualFlagOnOneLine(t *testing.T) {
+	for name, flags := range usualFlags {
+		page, _ := printed(name + " -h")
+		for _, f := range flags {
+			if !regexp.MustCompile(`-` + f.Name + `\b.*  ` + regexp.QuoteMeta(f.Text) + `\n`).MatchString(page) {
+				t.Errorf("no line explains %s:\n%s", f.Name, page)
+			}
+		}
+	}
+}
+
+func TestGuessedCommandGetsRealCommandLine(t *testing.T) {
+	for guess, step := range guesses {
+		for _, line := range []string{guess, guess + " box", "help " + guess} {
+			if said, exit := printed(line); exit != 2 || !strings.Contains(said, step.Command+"\n") {
+				t.Errorf("fleet %s: exit %d: %s", line, exit, said)
+			}
+		}
+	}
 }

@@ -15,20 +15,20 @@ var sections = []struct {
 	{"Add and remove machines", []string{"install", "image", "approve", "deny", "admit", "label", "rename", "uninstall", "delete"}},
 	{"See their state", []string{"overview", "ls", "show", "events", "checks", "logs", "wait", "web"}},
 	{"Change them, also while they are away", []string{"run", "release", "order"}},
-	{"Work on them now", []string{"exec", "shell", "cp", "file", "forward", "sessions", "attach", "kill"}},
+	{"Work on them now", []string{"exec", "shell", "cp", "file", "forward", "sessions", "attach", "kill", "workspace"}},
 	{"Look after their agents", []string{"update", "rollback", "rotate", "stop", "start", "restart", "drain", "undrain", "probe"}},
 	{"Work with others", []string{"team", "audit"}},
 	{"Set up this computer", []string{"plugin", "config", "completion", "version"}},
 	{command.Advanced, []string{
-		"test", "trust", "host", "ssh-config", "rsh", "workspace", "proxy", "transfer", "drill",
+		"test", "trust", "host", "ssh-config", "rsh", "proxy", "transfer", "drill",
 		"signers", "person", "token", "depot", "artifact", "mux",
 	}},
 }
 
 // basic lists the commands that the guides use most. fleet help shows only these.
 var basic = []string{
-	"login", "install", "image", "approve", "label", "delete", "ls", "checks", "run", "release", "order",
-	"shell", "update", "rotate", "team", "plugin",
+	"login", "install", "image", "approve", "label", "uninstall", "delete", "overview", "ls", "show", "checks", "events", "web",
+	"run", "release", "order", "exec", "shell", "cp", "forward", "sessions", "attach", "workspace", "update", "rotate", "team", "plugin",
 }
 
 // arrange gives each command its heading, and sorts the commands for the help. Commands that are in no section come

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -38,6 +39,10 @@ type App struct {
 	// Examples holds the examples that the help shows. A line such as "== file cat" starts the section for
 	// one command. Each example is a comment line that starts with "# ", followed by the lines to type.
 	Examples string
+	// UsualFlags chooses the flags that -h explains, for commands that have many. A key is a name such as "team add".
+	UsualFlags map[string][]UsualFlag
+	// Guesses has the hints for commands that people expect and that do not exist. A key is a name such as "team ls".
+	Guesses map[string]remedy.Step
 
 	// ShortHelp makes `help` list only the basic commands. `help all` lists everything.
 	ShortHelp bool

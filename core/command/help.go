@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -58,6 +59,9 @@ func (a *App) unknownTopic(inv *invocation, table []*Command, name string) error
 		}
 	}
 	near := meant(name, names, func(n string) string { return said + " " + n })
+	if step, known := a.guess(inv.path, name); known {
+		near = step.Sentence()
+	}
 	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joined(near, a.helpOf(inv.path)+" lists them"))
 }
 
@@ -67,8 +71,17 @@ func (a *App) unknownCommand(inv *invocation) error {
 		table = inv.leaf.Sub
 	}
 	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
+	if step, known := a.guess(inv.path, inv.unknown); known {
+		near = step.Sentence()
+	}
 	return fault.Usagef("%s has no command %q", name, inv.unknown).
 		WithHint("%s", joined(near, a.helpOf(inv.path)+" lists the commands"))
+}
+
+// guess returns the entry of App.Guesses for an unknown word after a group.
+func (a *App) guess(group []*Command, word string) (remedy.Step, bool) {
+	step, known := a.Guesses[strings.TrimSpace(fullName(group)+" "+word)]
+	return step, known
 }
 
 // commandLine builds a command line such as "fleet help person key". In this example, `word` is "help". It may also
@@ -170,14 +183,11 @@ func (a *App) helpOf(path []*Command) string {
 	return commandLine(a.Name, "help", path)
 }
 
-// listBasic prints the basic commands, on one screen.
+// listBasic prints the basic commands, in their groups.
 func (a *App) listBasic(w io.Writer, inv *invocation) {
-	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n\nCommands:\n", a.Name, a.Summary, a.usageLine(inv))
-	for _, c := range a.Commands {
-		if c.Basic && !a.replaced(c) {
-			listed(w, c.Name, 12, c.Summary)
-		}
-	}
+	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
+	listCommands(w, slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return !c.Basic || a.replaced(c) }))
+	fmt.Fprintf(w, "\n%s COMMAND -h shows examples and the usual flags.", a.Name)
 	fmt.Fprintf(w, "\n%s lists all commands, topics and global flags.\n", a.fullHelp())
 }
 

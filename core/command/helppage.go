@@ -8,9 +8,6 @@ import (
 	"strings"
 )
 
-// Screen is the number of lines that a terminal shows above the next prompt.
-const Screen = 23
-
 // Advanced is the Group of the subcommands that few people need. Their group's help lists them last, and without examples.
 const Advanced = "Advanced"
 
@@ -26,31 +23,6 @@ func (a *App) describeCommand(w io.Writer, inv *invocation) {
 	if len(a.Flags) > 0 {
 		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelp())
 	}
-}
-
-// describeBriefly prints the page of -h. It has the names of the commands and flags, and as many examples as fit a screen.
-func (a *App) describeBriefly(w io.Writer, inv *invocation) {
-	var end strings.Builder
-	list := func(heading string, names []string) {
-		if len(names) > 0 {
-			fmt.Fprintf(&end, "\n%s\n", Wrap(heading+": "+strings.Join(names, " "), "  "))
-		}
-	}
-	list("Commands", shownNames(slices.DeleteFunc(slices.Concat(inv.leaf.Sub, inv.leaf.Verbs), isAdvanced)))
-	var flags []string
-	for _, f := range inv.flags[len(a.Flags):].onPage() {
-		head, _ := describeFlag(f)
-		flags = append(flags, strings.TrimSuffix(strings.Fields(head)[0], ","))
-	}
-	list("Flags", flags)
-	fmt.Fprintf(&end, "\n%s has the details.\n", a.helpOf(inv.path))
-
-	examples := a.examplesOf(inv.path)
-	page := func() string { return a.heading(inv) + exampleSection(examples) + end.String() }
-	for len(examples) > 1 && strings.Count(page(), "\n") > Screen {
-		examples = examples[:len(examples)-1]
-	}
-	io.WriteString(w, page())
 }
 
 func isAdvanced(c *Command) bool { return c.Group == Advanced }

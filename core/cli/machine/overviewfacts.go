@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -125,7 +124,7 @@ func (s *survey) readTeam(ctx context.Context) error {
 		return err
 	}
 	dirs := factory.Of(s.call).Dirs
-	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.Membership().FollowsDepot() && isInGit(v.Dir), ExchangeErr: factory.Of(s.call).ExchangeError(),
+	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir), ExchangeErr: factory.Of(s.call).ExchangeError(),
 		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
 	for _, former := range v.List.Former {
 		if former.At.After(s.Team.LastRemoval) {
@@ -138,12 +137,6 @@ func (s *survey) readTeam(ctx context.Context) error {
 		s.Team.Unsealed = len(v.Chain.Unsealed)
 	}
 	return nil
-}
-
-// isInGit reports whether a directory is part of a checkout.
-func isInGit(dir string) bool {
-	parent := filepath.Dir(dir)
-	return operator.Exists(filepath.Join(dir, ".git")) || parent != dir && isInGit(parent)
 }
 
 // readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.

@@ -57,6 +57,12 @@ func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
 	if err := team.Start(ctx, session, dir); err != nil {
 		return err
 	}
+	if p.Team().Mode().InDepot() {
+		c.Notef("Changes to the team take effect at once, without git: the depot shares them.")
+		if teamdir.IsInCheckout(dir) {
+			c.Notef("This directory is in a git checkout, but no change waits for a commit or a review. That needs a team that starts with --git.")
+		}
+	}
 	if err := teamcall.OfferAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}

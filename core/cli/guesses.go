@@ -1,0 +1,20 @@
+package cli
+
+import "fleet.example/fleet/core/fault/remedy"
+
+// guesses has the real command lines for commands that people expect. They are hints and not aliases, so that the names stay free for
+// programs on PATH.
+var guesses = map[string]remedy.Step{
+	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
+	"ping":             remedy.Look("to see when each machine last checked in", "ls"),
+	"history":          remedy.Look("to see who has run what", "sessions", "--all", "--since", "30d"),
+	"freeze":           remedy.Fix("to keep a machine at its versions", "label", "MACHINE", "fleet.freeze=all").WithPlaceholder(),
+	"unfreeze":         remedy.Fix("to let a frozen machine catch up", "label", "MACHINE", "fleet.freeze-").WithPlaceholder(),
+	"mute":             remedy.Accept("to report a machine only after 30 days offline", "label", "MACHINE", "fleet.silence=30d").WithPlaceholder(),
+	"unmute":           remedy.Fix("to report a machine as soon as it is offline", "label", "MACHINE", "fleet.silence-").WithPlaceholder(),
+	"deploy":           remedy.Fix("to deploy a version", "run", "MACHINE", "--release", "NAME=VERSION", "--script", "FILE").WithPlaceholder(),
+	"cancel":           remedy.Fix("to stop a rollout", "order", "cancel", "ID").WithPlaceholder(),
+	"inventory":        remedy.Look("to print an inventory for Ansible", "ls", "-o", "ansible"),
+	"release rollback": remedy.Fix("to roll a release back", "release", "back", "NAME").WithPlaceholder(),
+	"team ls":          remedy.Look("to list the members", "team", "status"),
+}

@@ -1,0 +1,94 @@
+package command
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// Screen is the number of lines that a terminal shows above the next prompt.
+const Screen = 23
+
+// mostBriefFlags is how many flags -h explains, unless App.UsualFlags chooses them.
+const mostBriefFlags = 10
+
+// UsualFlag is a flag that -h explains. Text must fit on the flag's line.
+type UsualFlag struct{ Name, Text string }
+
+// describeBriefly prints the page of -h. It has the usual flags, and as many examples as fit a screen.
+func (a *App) describeBriefly(w io.Writer, inv *invocation) {
+	examples := a.examplesOf(inv.path)
+	all := inv.flags[len(a.Flags):].onPage()
+	flags := a.briefFlags(inv.path, all)
+	for {
+		page := a.heading(inv) + exampleSection(examples) + briefCommands(inv.leaf) + briefFlagSection(flags)
+		if len(flags) < len(all) {
+			page += fmt.Sprintf("\n%s has the details, and all %d flags.\n", a.helpOf(inv.path), len(all))
+		} else {
+			page += fmt.Sprintf("\n%s has the details.\n", a.helpOf(inv.path))
+		}
+		switch tooLong := strings.Count(page, "\n") > Screen; {
+		case tooLong && len(examples) > 1:
+			examples = examples[:len(examples)-1]
+		case tooLong && len(flags) > 0:
+			flags = flags[:len(flags)-1]
+		default:
+			io.WriteString(w, page)
+			return
+		}
+	}
+}
+
+// briefFlags returns the syntax and a short description of the usual flags, the most usual first. Unless App.UsualFlags has the
+// command, the flags of its examples come first.
+func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
+	for _, usual := range a.UsualFlags[fullName(path)] {
+		if i := slices.IndexFunc(all, func(f Flag) bool { return slices.Contains(f.names(), usual.Name) }); i >= 0 {
+			head, _ := describeFlag(all[i])
+			rows = append(rows, [2]string{head, usual.Text})
+		}
+	}
+	if rows != nil {
+		return rows
+	}
+	words := strings.Fields(strings.Join(a.examplesOf(path), " "))
+	isInExample := func(name string) bool { return slices.Contains(words, "-"+name) || slices.Contains(words, "--"+name) }
+	var others [][2]string
+	for _, f := range all {
+		head, _ := describeFlag(f)
+		_, usage := valueName(f)
+		usage, _, _ = strings.Cut(usage, " (")
+		usage, _, _ = strings.Cut(usage, "; ")
+		if slices.ContainsFunc(f.names(), isInExample) {
+			rows = append(rows, [2]string{head, usage})
+		} else {
+			others = append(others, [2]string{head, usage})
+		}
+	}
+	return append(rows, others...)[:min(len(all), mostBriefFlags)]
+}
+
+func briefCommands(group *Command) string {
+	names := shownNames(slices.DeleteFunc(slices.Concat(group.Sub, group.Verbs), isAdvanced))
+	if len(names) == 0 {
+		return ""
+	}
+	return "\n" + Wrap("Commands: "+strings.Join(names, " "), "  ") + "\n"
+}
+
+func briefFlagSection(rows [][2]string) string {
+	if len(rows) == 0 {
+		return ""
+	}
+	column := 0
+	for _, row := range rows {
+		column = max(column, len(row[0])+1)
+	}
+	var section strings.Builder
+	section.WriteString("\nFlags:\n")
+	for _, row := range rows {
+		listed(&section, row[0], column, row[1])
+	}
+	return section.String()
+}
