@@ -48,7 +48,7 @@ func TestPagesShowProgressOfBatch(t *testing.T) {
 	const progress = "2 succeeded, 1 failed , 1 running, 3 waiting" // the end of a tag leaves a space
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "and 4 more active "+progress)
 	b.do("GET", "/batches/dana/release-42", nil).shows(t, http.StatusOK, progress, "2 canaries, 1 at a time, stops after 3 failures",
-		"kiosk-1 done exit code 143, undone after the phase script", "kiosk-3 running (soak)", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
+		"kiosk-1 done exit code 143 in the script phase, undone", "kiosk-3 running (soak)", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
 	b.do("GET", "/batches/dana/other", nil).shows(t, http.StatusNotFound, "no such batch")
 	b.do("GET", "/batches/dana/%3Cb%3E", nil).shows(t, http.StatusBadRequest, "valid batch")
 }

@@ -67,7 +67,7 @@ func TestPagesShowRelease(t *testing.T) {
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release till=v4 role=kiosk active")
 	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
 	overview := b.do("GET", "/", nil)
-	overview.shows(t, http.StatusOK, "Failed orders 4 release till=v4 on kiosk-004, kiosk-005, kiosk-006 and 1 more exit code 1, undone after the phase verify")
+	overview.shows(t, http.StatusOK, "Failed orders 4 release till=v4 on kiosk-004, kiosk-005, kiosk-006 and 1 more exit code 1 in the verify phase, undone")
 	if strings.Contains(overview.body, naming.SilenceLabel) {
 		t.Error("the overview groups by the allowed silence")
 	}

@@ -19,10 +19,11 @@ import (
 
 // listLayout holds the sort order and the columns of fleet ls.
 type listLayout struct {
-	key     sortKey // if nil, machines are sorted by name
-	wide    bool
-	columns []column                                 // if nil, the table has its usual columns
-	links   func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
+	key        sortKey // if nil, machines are sorted by name
+	wide       bool
+	atTerminal bool                                     // adds the releases and the labels to the usual columns
+	columns    []column                                 // if nil, the table has its usual columns
+	links      func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
 func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
@@ -30,7 +31,7 @@ func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
 	if err != nil {
 		return listLayout{}, err
 	}
-	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns}
+	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
 	layout.links = sync.OnceValues(func() (map[string]operator.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
@@ -96,6 +97,9 @@ func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 		g.Flex = nil
 		g.Continues = true
 		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
+	} else if l.atTerminal {
+		extend(releasesAndLabels, "RELEASES", "LABELS")
+		g.Spare = []int{len(g.Head) - 1, len(g.Head) - 2}
 	}
 	if shareName(machines) {
 		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortID)]} }, "ID")
@@ -104,6 +108,10 @@ func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 		}
 	}
 	return g
+}
+
+func releasesAndLabels(m wire.Machine) []string {
+	return []string{cmp.Or(releasePairs(&m), "-"), cmp.Or(view.Pairs(m.Labels), "-")}
 }
 
 // machineGrid returns the columns that every table of machines has.

@@ -90,7 +90,7 @@ func (s Step) WithPlaceholder() Step {
 	return s
 }
 
-// Destroying sets Destroys.
+// Destroying sets Destroys. For a step that only ends an alarm, "what" is a whole sentence about the alarms that are lost.
 func (s Step) Destroying(what string) Step {
 	s.Destroys = what
 	return s
@@ -123,6 +123,9 @@ func join(left, separator, right string) string {
 func (s Step) Lines() []string {
 	if s.Destroys == "" {
 		return []string{s.Sentence()}
+	}
+	if s.Effect == Accepts {
+		return []string{s.Sentence(), "  " + s.Destroys}
 	}
 	return []string{s.Sentence(), "  this destroys " + s.Destroys}
 }

@@ -44,6 +44,9 @@ const (
 func (h *HealthChecks) Lines(now time.Time) (lines []string) {
 	for _, check := range h.Checks {
 		words := check.Name + ": " + check.State
+		if check.State == HealthUnknown { // the name of Nagios for every other failure, such as exit code 3 of systemctl is-active
+			words = check.Name + ": failed"
+		}
 		if check.At != nil {
 			words += fmt.Sprintf(" %v ago", max(0, now.Sub(check.At.Time)).Round(time.Second))
 		}

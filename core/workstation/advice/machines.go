@@ -151,7 +151,7 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 	return append(steps,
 		remedy.Fix("if it should be on, check its power and its network").By(atMachine),
 		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
-			Destroying(fmt.Sprintf("its alarm for every silence under %d days, until you remove the label", days)),
+			Destroying(fmt.Sprintf("fleet will report %s only after %d days offline", m.arg, days)),
 		deletion(m.arg, m.id, m.who))
 }
 

@@ -49,10 +49,10 @@ func (f *Facts) failures() Item {
 		it.Steps = append(it.Steps, f.failedBatch(b)...)
 	}
 	it.Machines = sortedOnce(it.Machines)
-	it.Steps = append(it.Steps, remedy.Accept("if no more is to be done", dismiss...).By(f.Caller.member()))
+	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).By(f.Caller.member()))
 	if count > 0 {
-		it.Steps = append(it.Steps, remedy.Accept("if that holds for the whole list", "order", "dismiss", "--all").By(f.Caller.member()).
-			Destroying("the alarm for "+view.Count(count, "more order", "more orders")+" too, for everybody"))
+		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").By(f.Caller.member()).
+			Destroying("this also clears the alarm for "+view.Count(count, "more order", "more orders")+", for everybody"))
 	}
 	return it
 }

@@ -3,6 +3,7 @@ package fanout
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -24,6 +25,8 @@ type Layout struct {
 	Streams bool
 	// Live shows a count on a terminal. All output must then consist of whole lines.
 	Live bool
+	// Redundant, if set, matches the lines of standard error that are left out while a terminal shows the count.
+	Redundant *regexp.Regexp
 	// Successes says where the text of a success goes.
 	Successes Successes
 }
@@ -187,7 +190,7 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 		one.Err = buffer(r.groups.Err.Writer(label))
 	case r.layout.Prefixed:
 		one.Out = buffer(&lines{render: prefixed(label), out: r.stdout()})
-		one.Err = buffer(&lines{render: prefixed(label), out: r.stderr()})
+		one.Err = buffer(&lines{render: r.withoutRedundant(prefixed(label)), out: r.stderr()})
 	}
 	one.Stdin = strings.NewReader("")
 	one.Stdout = command.NewText(one.Out)
@@ -201,6 +204,19 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 			err = errors.Join(err, w.Flush())
 		}
 		return err
+	}
+}
+
+// withoutRedundant returns a renderer that applies Layout.Redundant.
+func (r *Report) withoutRedundant(render func(dst, line []byte) []byte) func(dst, line []byte) []byte {
+	if !r.live || r.layout.Redundant == nil {
+		return render
+	}
+	return func(dst, line []byte) []byte {
+		if r.layout.Redundant.Match(line) {
+			return dst
+		}
+		return render(dst, line)
 	}
 }
 

@@ -98,7 +98,7 @@ func (d *draft) dropContestedNames() {
 
 // OwnNamesAdvice says how to confirm names that machines have chosen.
 func OwnNamesAdvice(names []string) string {
-	return fmt.Sprintf("a name that a machine has chosen selects no release and no secret; to confirm it, run: fleet label %s %s-",
+	return fmt.Sprintf("until you confirm the name that a machine gave itself, it gets no secrets, and releases ignore the name; to confirm it, run: fleet label %s %s-",
 		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
 }
 

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
@@ -23,7 +24,11 @@ import (
 // output with the machine's name, and "group" prints each different output once.
 func NewReport(c *command.Call, machines []lookup.Machine, prefixed, group bool) *fanout.Report {
 	// Output without a prefix may end in the middle of a line, where the count would overwrite it.
-	return fanout.NewReport(c, machines, fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: prefixed})
+	layout := fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: prefixed}
+	if command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose {
+		layout.Redundant = routineNote
+	}
+	return fanout.NewReport(c, machines, layout)
 }
 
 // MachinesOf returns the machines of the members.
@@ -181,7 +186,15 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	if retriable && !s.single {
 		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
 	}
+	if command.IsTerminal(c.Stderr) && !s.Incidental && slices.ContainsFunc(s.members, isFailedCommand) {
+		c.Notef("%s", remedy.Accept("to clear the alarm for this failure", "order", "dismiss", s.Batch).Sentence())
+	}
 	return nil
+}
+
+// isFailedCommand reports whether a one-off command has failed. Its exit code may be an answer, as that of grep is.
+func isFailedCommand(m *watched) bool {
+	return m.Order.ID != "" && m.Order.Failed() && m.Order.Release == nil && m.Order.Phase == ""
 }
 
 // NoteFailure prints why fleet failed for one of several machines.

@@ -3,7 +3,6 @@ package follow
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -95,6 +94,7 @@ type watching struct {
 	members  []*watched
 	single   bool // the report has one machine
 	json     bool
+	began    time.Time
 	detached bool            // the orders were only submitted
 	said     map[string]bool // the notes that are printed only once
 
@@ -152,6 +152,7 @@ func (w *Watch) begin(members []batch.Member) *watching {
 		json:       notes.WantsJSON(),
 		said:       map[string]bool{},
 		finished:   make(chan task, pickUpsAtOnce+outputsAtOnce),
+		began:      time.Now(),
 		progressed: time.Now(),
 	}
 	var orders []wire.OrderRecord
@@ -189,7 +190,8 @@ func (s *watching) follow(ctx context.Context) error {
 
 // step starts the tasks and prints the results that the latest records call for. It reports whether the watch is over.
 func (s *watching) step(ctx context.Context) (done bool) {
-	var running, waiting int
+	doing := map[string]int{}
+	anyOpen := false
 	proceeds := false
 	for _, m := range s.members {
 		if m.reported {
@@ -210,22 +212,20 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			s.explainDelay(m.Member)
 			s.notePhase(m)
 			s.noteDownload(m)
-			if m.Order.State == wire.OrderWaiting {
-				waiting++
-			} else {
-				running++
-			}
+			anyOpen = true
 		case !m.busy && !s.wantsOutput(m):
 			s.report(m)
 		}
+		if !m.reported {
+			doing[activity(m.Order)]++
+		}
 	}
-	sum := s.Report.Counts()
-	s.Report.SetCount(fmt.Sprintf("%d ok, %d failed, %d running, %d waiting", sum.OK, sum.Failed, running, waiting))
+	s.Report.SetCount(statusLine(s.Report.Counts(), doing, time.Since(s.began)))
 	if proceeds {
 		s.progressed = time.Now()
 	}
 	// A pickup can start an order that the plane showed as stalled, so only a later poll tells.
-	uncertain := running+waiting > 0 && s.follower.complete.Before(s.pickedUp)
+	uncertain := anyOpen && s.follower.complete.Before(s.pickedUp)
 	return !proceeds && !uncertain && s.pickUps+s.outputs == 0
 }
 

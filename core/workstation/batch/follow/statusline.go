@@ -1,0 +1,54 @@
+package follow
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// barWidth is the length of the progress bar, in characters.
+const barWidth = 12
+
+// statusLine returns the line that a terminal shows below the output of a rollout. "counts" counts the orders without a
+// result by their activity.
+func statusLine(sum wire.Summary, counts map[string]int, elapsed time.Duration) string {
+	ended := sum.OK + sum.Failed + sum.NotBegun
+	total := ended
+	var parts []string
+	if sum.Failed > 0 {
+		parts = append(parts, fmt.Sprintf("%d failed", sum.Failed))
+	}
+	for _, doing := range slices.Sorted(maps.Keys(counts)) {
+		total += counts[doing]
+		parts = append(parts, fmt.Sprintf("%d %s", counts[doing], doing))
+	}
+	bar := strings.Repeat("#", barWidth*ended/max(total, 1))
+	return fmt.Sprintf("[%-*s] %d/%d  %v  %s", barWidth, bar, ended, total, elapsed.Truncate(time.Second), strings.Join(parts, ", "))
+}
+
+// phaseActivities has the word for each phase but the script.
+var phaseActivities = map[string]string{
+	wire.PhaseReboot: "rebooting", wire.PhaseVerify: "verifying", wire.PhaseSoak: "soaking", wire.PhaseUndo: "undoing",
+	wire.PhaseUndoReboot: "undoing", wire.PhaseUndoVerify: "undoing", wire.PhaseDownload: "downloading",
+}
+
+func activity(o wire.OrderRecord) string {
+	switch {
+	case o.Download != nil:
+		return "downloading"
+	case o.State == wire.OrderWaiting:
+		return "waiting"
+	}
+	return cmp.Or(phaseActivities[o.Phase], "running")
+}
+
+// routineNote matches the lines with which agents of every version announce the phases of a change that goes well. The status line
+// shows the same.
+var routineNote = regexp.MustCompile(
+	`^agentd: (verifying the change|the change is verified|soaking for \w+|waiting for the reboot|the machine has booted)\n$`)
