@@ -106,7 +106,7 @@ func (s *archiveSource) unpackWhole(ctx context.Context, offer *depot.Offer, dir
 	}
 	spare := s.newCopy()
 	err = s.unpackChecked(io.TeeReader(archive, spare), dir)
-	if spare.finish() == nil {
+	if spare.finish() == nil && !errors.Is(err, depot.ErrWrongFiles) {
 		s.kept.Keep(s.release, s.files.SHA256, spare.path)
 	}
 	return err

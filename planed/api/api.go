@@ -271,7 +271,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 		return err
 	}
 	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
-	// Two POST requests are exempt too, because they are read-only.
+	// POST requests that only read are exempt too.
 	onlyReads := rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathEvents || rt.Path == wire.PathOrderSupport || rt.Path == wire.PathBatchLookup
 	if !onlyReads && rt.Path != wire.PathLogout {
 		from := accounts(c.with, c.who)

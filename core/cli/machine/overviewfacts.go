@@ -58,15 +58,15 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 		return err
 	}
 	// The parts set different facts, so they can run at the same time.
-	var parts errgroup.Group
+	parts, together := errgroup.WithContext(ctx)
 	for _, read := range []func(context.Context){s.readReleases, s.readDepot, s.readSecrets} {
 		parts.Go(func() error {
-			read(ctx)
+			read(together)
 			return nil
 		})
 	}
-	parts.Go(func() error { return s.readCaller(ctx) })
-	parts.Go(func() error { return s.readTeam(ctx) })
+	parts.Go(func() error { return s.readCaller(together) })
+	parts.Go(func() error { return s.readTeam(together) })
 	if err := parts.Wait(); err != nil {
 		return err
 	}

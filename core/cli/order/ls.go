@@ -159,7 +159,7 @@ const terminalOrders = 50
 
 // limitFor returns how many orders the list has at most, or 0.
 func (opts *listOptions) limitFor(c *command.Call) int {
-	if opts.limitSet || opts.batchSet || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
+	if opts.limitSet || opts.watch || opts.batchSet || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
 		return opts.limit
 	}
 	return terminalOrders
@@ -217,7 +217,7 @@ func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderReco
 	})
 	more = errors.Is(err, errLimitReached)
 	if err != nil && !more {
-		return false, err
+		return false, cmp.Or(err, flush())
 	}
 	return more, flush()
 }

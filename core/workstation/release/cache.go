@@ -103,6 +103,8 @@ func (s *shelf) fetch(ctx context.Context, releases []*Release) error {
 		signer, err := file.Signer()
 		if err == nil {
 			s.cached[o.release][o.name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.name].At, isFresh: true}
+		} else if o.kind == kindIndex { // an invalid index must not count as new again
+			s.cached[o.release][o.name] = cachedDocument{}
 		}
 		return err
 	})
@@ -123,7 +125,7 @@ func (s *shelf) download(ctx context.Context, objects []object, accept func(obje
 func cachedDocuments[T document](s *shelf, objects []object, parsed map[object]signedDoc[T]) (docs []signedDoc[T]) {
 	for _, o := range objects {
 		cached, exists := s.cached[o.release][o.name]
-		if !exists {
+		if !exists || cached.Signer == "" {
 			continue
 		}
 		if _, known := parsed[o]; !known {
