@@ -165,7 +165,7 @@ update_both() {
 }
 
 roll_out_bad_version() {
-  say "Three scripts describe a change: the change itself, a test, and the way back"
+  say "Three scripts describe a change: the change itself, a test, and the rollback"
   local site=site
   if [ -z "$lab_up" ]; then site=$dir/site; fi # not in this account's own home directory
   cat >deploy.sh <<END

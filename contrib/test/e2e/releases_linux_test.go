@@ -233,7 +233,7 @@ func (s *shops) planeMovesNothing() {
 }
 
 func (s *shops) goesBack() {
-	s.types(s.mo.world, "Go back", 0)
+	s.types(s.mo.world, "Roll back", 0)
 	s.awaitTill("v4", release.Counts{Current: 3})
 	s.wantTill("kiosk-2", "v1", "v4", "v5", "v4")
 	s.nothing(s.near, "office", "ls -d ~/till 2>/dev/null || true")

@@ -1,12 +1,12 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 )
@@ -46,93 +46,100 @@ func (w *world) sectionCommands(page, heading string) string {
 	return strings.Join(typed, "\n")
 }
 
-// TestStartPageWorks types the commands of docs/guides/start.md, each on its own fresh host, and with the default interval.
+// guideReader types the commands of the guides, each on its own fresh host, and with the default interval.
+type guideReader struct {
+	*world
+	laptop *lab.Host
+	// answers has pairs of texts. Flags stand in for the answers that a reader gives at a terminal.
+	answers []string
+}
+
+func newGuideReader(t *testing.T) *guideReader {
+	w := newWorld(t)
+	r := &guideReader{world: w, laptop: w.host(lab.HostSpec{Name: "laptop", Accounts: []lab.Account{{Name: "dana"}, {Name: "mo"}}})}
+	if err := os.CopyFS(r.laptop.Root()+"/opt/fleet", os.DirFS(w.bin)); err != nil {
+		t.Fatal(err)
+	}
+	r.answer(`sudo "`, `SUDO_USER=dana SUDO_UID=$(id -u dana) "`)
+	r.answer("--invite-file fleet.invite", "--invite-file fleet.invite --new-team fleet-team")
+	return r
+}
+
+func (r *guideReader) answer(printed, typed string) { r.answers = append(r.answers, printed, typed) }
+
+// script returns the commands of a section of a guide, with the answers.
+func (r *guideReader) script(guide, heading string) string {
+	r.t.Helper()
+	return strings.NewReplacer(r.answers...).Replace(r.sectionCommands(readMatching(r.t, "../../../docs/guides/"+guide+".md"), heading))
+}
+
+// typesOn runs a script in the account's home directory, or for root in dana's, and returns all output.
+func (r *guideReader) typesOn(h *lab.Host, account, script string) string {
+	r.t.Helper()
+	said := r.sh(h, account, "set -e; cd /home/"+strings.Replace(account, "root", "dana", 1)+"; PATH=/opt/fleet:$PATH; exec 2>&1\n"+script)
+	r.t.Logf("%s\n%s", script, said)
+	return said
+}
+
+// types runs a section on dana's laptop, and checks that its output has the wanted texts.
+func (r *guideReader) types(guide, heading string, wanted ...string) string {
+	r.t.Helper()
+	said := r.typesOn(r.laptop, "dana", r.script(guide, heading))
+	for _, want := range wanted {
+		if !strings.Contains(said, want) {
+			r.t.Errorf("the output of %q lacks %q", heading, want)
+		}
+	}
+	return said
+}
+
+// carry copies a file from dana's home directory to that of an account.
+func (r *guideReader) carry(file string, from, to *lab.Host, account string) {
+	r.t.Helper()
+	copied := r.dir + "/" + file
+	err := os.WriteFile(copied, []byte(r.sh(from, "dana", "cat ~/"+file)), 0o600)
+	if err == nil {
+		err = to.Put(account, copied, file, 0o600)
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// logsIn takes the first two steps of start.md. The laptop knows each host as NAME.example.net.
+func (r *guideReader) logsIn(hosts map[string]*lab.Host) {
+	server := r.freshServer(lab.HostSpec{From: append(slices.Sorted(maps.Keys(hosts)), "laptop")})
+	for _, h := range append(slices.Collect(maps.Values(hosts)), server, r.laptop) {
+		r.sh(h, "root", fmt.Sprintf("echo %s fleet.example.org >>/etc/hosts", server.Addr()))
+	}
+	for name, h := range hosts {
+		r.sh(r.laptop, "root", fmt.Sprintf("echo %s %s.example.net >>/etc/hosts", h.Addr(), name))
+	}
+	r.typesOn(server, "root", r.script("start", "1. Set up the server"))
+	r.carry("fleet.invite", server, r.laptop, "dana")
+	r.types("start", "2. Log in")
+}
+
+// authorize lets an account of the laptop log in to the same account of a host.
+func (r *guideReader) authorize(h *lab.Host, account string) {
+	r.sh(h, account, "echo "+quote(r.sh(r.laptop, account, "cat ~/.ssh/id_ed25519.pub"))+" >>~/.ssh/authorized_keys")
+}
+
+// newBoxReader returns a reader who has logged in, and a host that her SSH reaches.
+func newBoxReader(t *testing.T) (*guideReader, *lab.Host) {
+	r := newGuideReader(t)
+	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}})
+	r.logsIn(map[string]*lab.Host{"box": box})
+	r.authorize(box, "dana")
+	r.answer("dana@box.example.net", "dana@box.example.net --fingerprint "+r.fingerprint(box))
+	return r, box
+}
+
 func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	page, err := os.ReadFile("../../../docs/guides/start.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	laptop := w.host(lab.HostSpec{Name: "laptop"})
-	box := w.host(lab.HostSpec{Name: "box", From: []string{"laptop"}})
-	image := w.host(lab.HostSpec{Name: "image"})
-	clients := []string{"laptop", "box"}
-	var kiosks []*lab.Host
-	for _, name := range []string{"k1", "k2", "k3"} {
-		kiosks = append(kiosks, w.host(lab.HostSpec{Name: name}))
-		clients = append(clients, name)
-	}
-	server := w.freshServer(lab.HostSpec{From: clients})
-	for _, h := range append([]*lab.Host{server, laptop, box}, kiosks...) {
-		w.sh(h, "root", fmt.Sprintf("printf '%s fleet.example.org\n%s box.example.net\n' >>/etc/hosts", server.Addr(), box.Addr()))
-	}
-	if err := os.CopyFS(laptop.Root()+"/opt/fleet", os.DirFS(w.bin)); err != nil {
-		t.Fatal(err)
-	}
-	// Flags stand in for the answers that a reader gives at a terminal, and for the serial number in a kiosk's firmware.
-	answers := strings.NewReplacer(
-		"sudo ", "SUDO_USER=dana SUDO_UID=$(id -u dana) ",
-		"fleet login", "fleet login --new-team fleet-team",
-		"fleet approve", "fleet approve --yes",
-		"fleet install", "fleet install --fingerprint "+w.fingerprint(box),
-		"--at-boot", "--at-boot --serial-command 'cat /etc/serial'",
-	)
-	types := func(h *lab.Host, account, heading string) string {
-		t.Helper()
-		typed := answers.Replace(w.sectionCommands(string(page), heading))
-		said := w.sh(h, account, "set -e; cd /home/dana; PATH=/opt/fleet:$PATH; exec 2>&1\n"+typed)
-		t.Logf("%s\n%s", heading, said)
-		return said
-	}
-	carry := func(file string, from, to *lab.Host) {
-		t.Helper()
-		copied := w.dir + "/" + file
-		err := os.WriteFile(copied, []byte(w.sh(from, "dana", "cat ~/"+file)), 0o600)
-		if err == nil {
-			err = to.Put("dana", copied, file, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	types(server, "root", "1. Set up the server")
-	carry("fleet.invite", server, laptop)
-	types(laptop, "dana", "2. Log in")
-	types(laptop, "dana", "3. Write the file for the image")
-	carry("fleet-join.sh", laptop, image)
-	types(image, "root", "4. Put it into the image")
-	for i, h := range kiosks {
-		const flash = `cd "$0" && cp -a --parents var/lib/fleet-join etc/systemd/system/fleet-join.service \
-			etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`
-		w.sys("sh", "-c", flash, image.Root(), h.Root(), fmt.Sprintf("SN-%d", i+1))
-		if err := h.Reboot(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		w.sh(h, "root", "systemctl disable --now ssh")
-	}
-	w.poll("all kiosks to ask for approval", func() error {
-		table := w.sh(laptop, "dana", "/opt/fleet/fleet approve --waiting 2>&1 || true")
-		for i, h := range kiosks {
-			if !strings.Contains(table, fmt.Sprintf(" SN-%d ", i+1)) {
-				return errors.New(table + w.sh(h, "root", "journalctl -u fleet-join -n 20"))
-			}
-		}
-		return nil
-	})
-	began := time.Now()
-	if w.gaveUpOnCopy(types(laptop, "dana", "5. Approve the kiosks"), began) {
-		w.sh(laptop, "dana", "/opt/fleet/fleet wait --all --for present --timeout "+longTimeout)
-	}
-	types(laptop, "dana", "6. Run a release")
-	for _, h := range kiosks {
-		w.sh(h, "root", "grep Welcome /srv/till/index.html")
-	}
-	w.nothing(laptop, "dana", "[ $(/opt/fleet/fleet ls --release till=v1 --jsonl | wc -l) = 3 ] || echo not all kiosks report the version")
-
-	w.sh(box, "dana", "echo "+quote(w.sh(laptop, "dana", "cat ~/.ssh/id_ed25519.pub"))+" >>~/.ssh/authorized_keys")
-	types(laptop, "dana", "A machine that SSH reaches")
+	r, _ := newBoxReader(t)
+	r.types("start", "3. Add a machine")
+	r.types("start", "4. Run a command", "Linux")
 }
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -1,0 +1,130 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+func TestServersGuideWorks(t *testing.T) {
+	t.Parallel()
+	r := newGuideReader(t)
+	servers := map[string]*lab.Host{}
+	for _, name := range []string{"web1", "web2"} {
+		servers[name] = r.host(lab.HostSpec{Name: name, From: []string{"laptop"}, Accounts: administrators})
+	}
+	r.logsIn(servers)
+	key := r.sh(r.laptop, "mo", "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519 && cat ~/.ssh/id_ed25519.pub")
+	r.typesOn(r.laptop, "dana", "echo "+quote(key)+" >mo.pub; ssh-keyscan -T 120 web1.example.net web2.example.net >.ssh/known_hosts")
+	for _, h := range servers {
+		r.allowSudo(h)
+		r.sh(h, "root", "echo 'mo ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/mo")
+		r.authorize(h, "dana")
+		r.authorize(h, "mo")
+	}
+	r.answer("apt-get", "echo >>/var/log/patched") // the hosts have no package mirror
+	r.answer(" | jq -r .name", "")                 // nor do they have jq
+	r.answer("--window 02:00-04:00", "--soak 0")   // the test cannot wait for the night
+
+	r.types("servers", "Install from an inventory")
+	r.types("servers", "Add a colleague")
+	r.carry("mo.invite", r.laptop, r.laptop, "mo")
+	if said := r.typesOn(r.laptop, "mo", r.script("servers", "Join as the colleague")); !strings.Contains(said, "uid=0") {
+		t.Error("the colleague is not root")
+	}
+	r.types("servers", "Ask all servers a question", "openssl", " mo ")
+	r.types("servers", "Patch at night", "2 ok")
+	for name, h := range servers {
+		r.sh(h, "root", "grep -q upgrade /var/log/patched")
+		if h.Boots() != 2 {
+			t.Errorf("%s has booted %d times", name, h.Boots())
+		}
+	}
+	r.types("servers", "Report from cron")
+	r.sh(r.laptop, "dana", "grep -q ^web2, ~/servers.csv")
+}
+
+func TestDevicesGuideWorks(t *testing.T) {
+	t.Parallel()
+	r := newGuideReader(t)
+	image := r.host(lab.HostSpec{Name: "image"})
+	var kiosks []*lab.Host
+	named := map[string]*lab.Host{}
+	for _, name := range []string{"k1", "k2", "k3"} {
+		named[name] = r.host(lab.HostSpec{Name: name})
+		kiosks = append(kiosks, named[name])
+	}
+	r.logsIn(named)
+	r.answer("fleet approve", "fleet approve --yes")
+	r.answer("--at-boot", "--at-boot --serial-command 'cat /etc/serial'") // the hosts have no firmware
+
+	r.types("devices", "Write the file for the image")
+	r.carry("fleet-join.sh", r.laptop, image, "dana")
+	r.typesOn(image, "root", r.script("devices", "Put it into the image"))
+	for i, h := range kiosks {
+		const flash = `cd "$0" && cp -a --parents var/lib/fleet-join etc/systemd/system/fleet-join.service \
+			etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`
+		r.sys("sh", "-c", flash, image.Root(), h.Root(), fmt.Sprintf("SN-%d", i+1))
+		if err := h.Reboot(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.sh(h, "root", "systemctl disable --now ssh")
+	}
+	r.poll("all kiosks to ask for approval", func() error {
+		table := r.sh(r.laptop, "dana", "/opt/fleet/fleet approve --waiting 2>&1 || true")
+		for i, h := range kiosks {
+			if !strings.Contains(table, fmt.Sprintf(" SN-%d ", i+1)) {
+				return errors.New(table + r.sh(h, "root", "journalctl -u fleet-join -n 20"))
+			}
+		}
+		return nil
+	})
+	began := time.Now()
+	if r.gaveUpOnCopy(r.types("devices", "Approve the kiosks"), began) {
+		r.typesOn(r.laptop, "dana", "fleet wait --all --for present --timeout "+longTimeout)
+	}
+	r.types("devices", "Deploy a release", "3 ok")
+	r.types("devices", "Give CI a key")
+	r.typesOn(r.laptop, "dana", "echo Welcome back >build/index.html")
+	r.types("devices", "Deploy from CI", "3 ok")
+	for _, h := range kiosks {
+		r.sh(h, "root", "grep 'Welcome back' /srv/till/index.html")
+	}
+	r.nothing(r.laptop, "dana", "[ $(/opt/fleet/fleet ls --release till=v2 --jsonl | wc -l) = 3 ] || echo not all kiosks report the version")
+	r.types("devices", "Give each site its own rules")
+	r.types("devices", "Answer a support call", "fleet.freeze=till")
+	r.sh(r.laptop, "dana", "grep 'Welcome back' ~/index.html")
+}
+
+func TestBoxGuideWorks(t *testing.T) {
+	t.Parallel()
+	r, box := newBoxReader(t)
+	r.typesOn(box, "dana", `git init -q web.git; cd web.git
+printf '#!/bin/sh\ncat ~/.config/tool/auth.json; echo\nexec systemd-socket-activate -l 127.0.0.1:3000 -a --inetd echo served\n' >long-job
+chmod +x long-job; git add .; git -c user.name=dana -c user.email=dana@example.org commit -qm job; git clone -q . ../api.git`)
+	r.typesOn(r.laptop, "dana", `mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
+	r.answer("https://git.example.org", "file:///home/dana")
+
+	r.types("box", "Test the host, and install")
+	r.types("box", "Make a workspace")
+	r.types("box", "Copy a tool's credentials")
+	r.answer("SESSION", regexp.MustCompile(`\bs_\w+`).FindString(r.types("box", "Start a long job")))
+	r.typesOn(r.laptop, "dana", "fleet mux stop") // the laptop is closed
+	for _, heading := range []string{"Attach again", "Forward its port"} {
+		r.typesOn(r.laptop, "dana", "exec >>seen 2>&1 </dev/null\n"+r.script("box", heading)+" &")
+	}
+	r.poll("the job's output and its port", func() error {
+		seen := r.sh(r.laptop, "dana", "cat ~/seen; bash -c 'head -n 1 </dev/tcp/127.0.0.1/3000' || true")
+		if !strings.Contains(seen, "t0ken") || !strings.HasSuffix(strings.TrimSpace(seen), "\nserved") {
+			return errors.New(seen)
+		}
+		return nil
+	})
+	r.types("box", "Clean up")
+	r.nothing(box, "dana", "find ~ -name auth.json -o -name fix-login -o -name agentd")
+}
