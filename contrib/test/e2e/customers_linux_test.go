@@ -44,7 +44,8 @@ func TestOneCommandServesTwoCustomers(t *testing.T) { // R51, R53
 	s.ci.must("fleet", publish("v3")...)
 	device := console{w, s.near, "kiosk-3", dataGlob}
 	device.gets("fleet-join.sh", signedBuild{})
-	code, joined := device.asksToJoin("")
+	_, joined := device.asksToJoin("")
+	code := regexp.MustCompile(`"long_code":"([^"]+)"`).FindStringSubmatch(s.sh(s.near, "kiosk-3", "cat ~/enroll.out"))[1]
 	w.must("fleet", "approve", code, "--yes", "--name", "kiosk-3", "--label", "role=kiosk", "--label", "customer=a")
 	if err := <-joined; err != nil {
 		t.Fatal(err)
