@@ -112,8 +112,9 @@ func TestShortHelpExplainsEachUsualFlagOnOneLine(t *testing.T) {
 
 func TestGuessedCommandGetsRealCommandLine(t *testing.T) {
 	for guess, step := range guesses {
-		for _, line := range []string{guess, guess + " box", "help " + guess} {
-			if said, exit := printed(line); exit != 2 || !strings.Contains(said, step.Command+"\n") {
+		filled := strings.Replace(step.Command, "MACHINE", "box", 1)
+		for line, want := range map[string]string{guess: step.Command, guess + " box": filled, "help " + guess: step.Command} {
+			if said, exit := printed(line); exit != 2 || !strings.Contains(said, want+"\n") {
 				t.Errorf("fleet %s: exit %d: %s", line, exit, said)
 			}
 		}

@@ -15,6 +15,6 @@ var guesses = map[string]remedy.Step{
 	"deploy":           remedy.Fix("to deploy a version", "run", "MACHINE", "--release", "NAME=VERSION", "--script", "FILE").WithPlaceholder(),
 	"cancel":           remedy.Fix("to stop a rollout", "order", "cancel", "ID").WithPlaceholder(),
 	"inventory":        remedy.Look("to print an inventory for Ansible", "ls", "-o", "ansible"),
-	"release rollback": remedy.Fix("to roll a release back", "release", "back", "NAME").WithPlaceholder(),
+	"release rollback": remedy.Look("to roll a release back, see", "help", "release", "back"),
 	"team ls":          remedy.Look("to list the members", "team", "status"),
 }

@@ -42,6 +42,7 @@ type App struct {
 	// UsualFlags chooses the flags that -h explains, for commands that have many. A key is a name such as "team add".
 	UsualFlags map[string][]UsualFlag
 	// Guesses has the hints for commands that people expect and that do not exist. A key is a name such as "team ls".
+	// If the person has typed one argument, it replaces the word MACHINE.
 	Guesses map[string]remedy.Step
 
 	// ShortHelp makes `help` list only the basic commands. `help all` lists everything.

@@ -73,6 +73,9 @@ func (a *App) unknownCommand(inv *invocation) error {
 	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
 	if step, known := a.guess(inv.path, inv.unknown); known {
 		near = step.Sentence()
+		if len(inv.raw) == 1 && !strings.HasPrefix(inv.raw[0], "-") {
+			near = strings.Replace(near, "MACHINE", Quote(inv.raw[0]), 1)
+		}
 	}
 	return fault.Usagef("%s has no command %q", name, inv.unknown).
 		WithHint("%s", joined(near, a.helpOf(inv.path)+" lists the commands"))

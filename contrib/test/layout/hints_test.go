@@ -49,8 +49,8 @@ var (
 	// personChooses has the places at which only the person knows the value: something new, or one of many.
 	personChooses = regexp.MustCompile(`(team add|--key|--invite|person add|token add|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
 		`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
-	// filledLater has the sources whose word MACHINE passes through fault.ForMachine.
-	filledLater = []string{"agentd/", "plugins/", "core/workstation/batch/each.go", "core/workstation/fanout/fanout.go"}
+	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
+	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/workstation/fanout/fanout.go"}
 )
 
 // unfilled returns the first command in a message that has a word which the program should have filled in, or "".
