@@ -61,6 +61,7 @@ func TestDevicesGuideWorks(t *testing.T) {
 	}
 	r.logsIn(named)
 	r.answer("fleet approve", "fleet approve --yes")
+	r.answer("fleet checks", "export FLEET_VIA_DEPOT=1; fleet checks")    // the default at a terminal
 	r.answer("--at-boot", "--at-boot --serial-command 'cat /etc/serial'") // the hosts have no firmware
 
 	r.types("devices", "Write the file for the image")

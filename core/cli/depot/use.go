@@ -137,7 +137,7 @@ func choose(c *command.Call, plane *operator.Plane, place depot.Location) error 
 
 func useForMeetings(ctx context.Context, c *command.Call, place depot.Location, key batch.Key) error {
 	if place.Bucket != "" {
-		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot join streams")
+		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot relay live connections")
 	}
 	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c), factory.Of(c).DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err

@@ -261,7 +261,7 @@ func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, 
 			}
 		}
 		if r.State == wire.RotationDone && !c.WantsJSON() {
-			c.Notef("earlier backups lack this rotation; on a server of planed setup, run: sudo planed backup --server")
+			c.Notef("earlier backups lack this rotation; if you installed the server with planed setup, run: sudo planed backup --server")
 		}
 		if r.State != wire.RotationRunning {
 			return r, nil

@@ -30,8 +30,8 @@ machine keeps the last 64 MiB of a running session. It keeps the latest ended se
 week. While somebody follows a command, as fleet exec does, the command waits at that limit
 until its output is read, so that no output is lost.
 
-On a terminal, or with -i, fleet passes input to the session, and Enter followed by ~. disconnects. An
-interrupt also disconnects and does not end the session. Use fleet kill to end it.`,
+On a terminal, or with -i, fleet passes input to the session. If the session has a terminal, Enter
+followed by ~. disconnects. An interrupt also disconnects and does not end the session. Use fleet kill to end it.`,
 		Min: 2, Max: 2,
 		Positional:  []*string{&opts.machine, &opts.session},
 		FailureExit: fault.ExecFailure,

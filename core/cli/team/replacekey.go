@@ -74,7 +74,7 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *command.
 		c.Notef("The new key takes your place. For a colleague's key, add --old FINGERPRINT.")
 	}
 	if settings := r.plane.Team().Settings; settings != nil && settings.AuthorizedKeys {
-		c.Notef("The old key also leaves authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
+		c.Notef("fleet also removes the old key from authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
 	}
 	if err := c.Agree(ctx, opts.yes, "Go on (yes/no)? "); err != nil {
 		return err

@@ -109,7 +109,7 @@ func (f *Facts) rotations() (items []Item) {
 		items = append(items, item("gate_refused", view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
 			remedy.Look("", "ls", "--presence", "absent"),
 			remedy.Fix("wait a few minutes; a machine of yours fetches the right token by itself"),
-			remedy.Fix("if it goes on, switch off or flash again the copy of a retired or outdated image").By(atMachine)))
+			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").By(atMachine)))
 	}
 	return items
 }

@@ -127,7 +127,7 @@ func unconfirmedTeam(dir, pin string) error {
 	switch {
 	case pin == "":
 		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this computer has not confirmed the team in %s", dir).
-			WithSteps(remedy.Fix("get the pin or the fingerprint that fleet team status shows an administrator, and give it with --team-pin or --team-admin"))
+			WithSteps(remedy.Fix("ask an administrator to run fleet team status; then pass the pin with --team-pin, or the administrator's fingerprint with --team-admin"))
 	case strings.HasPrefix(pin, "sha256:"):
 		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid list of members with the pin %s", dir, pin).
 			WithSteps(remedy.Fix("update your copy of the directory, and compare the pin with that in an administrator's fleet team status"))

@@ -187,14 +187,15 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
 	}
 	if command.IsTerminal(c.Stderr) && !s.Incidental && slices.ContainsFunc(s.members, isFailedCommand) {
-		c.Notef("%s", remedy.Accept("to clear the alarm for this failure", "order", "dismiss", s.Batch).Sentence())
+		c.Notef("%s", remedy.Accept("a member can clear the alarm for this failure", "order", "dismiss", s.Batch).Sentence())
 	}
 	return nil
 }
 
 // isFailedCommand reports whether a one-off command has failed. Its exit code may be an answer, as that of grep is.
 func isFailedCommand(m *watched) bool {
-	return m.Order.ID != "" && m.Order.Failed() && m.Order.Release == nil && m.Order.Phase == ""
+	wasCancelled := m.Order.Code == wire.OrderStopped || m.Order.Code == wire.OrderKilled
+	return m.Order.ID != "" && m.Order.Failed() && !wasCancelled && m.Order.Release == nil && m.Order.Phase == ""
 }
 
 // NoteFailure prints why fleet failed for one of several machines.
