@@ -64,7 +64,7 @@ groups:
   - name: fleet-machines
     rules:
       - alert: FleetMachinesSilent
-        expr: max(fleet_problems{kind="silent"}) > 0
+        expr: (max(fleet_problems{kind="silent"}) or max(fleet_machines_by_state{state="silent"})) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

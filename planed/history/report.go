@@ -52,6 +52,15 @@ func (l *Log) DropStale(present Report) {
 	})
 }
 
+// OpenMissing begins the periods of a report whose start an older planed has seen. "known" is a time at which they held.
+func (l *Log) OpenMissing(present Report, known time.Time) {
+	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
+		if detail := present.periods[kind]; detail != "" && l.open(kind) == nil {
+			l.add(Entry{Kind: kind, Open: true, At: known.Unix(), Detail: detail + " (its start is not recorded)"})
+		}
+	}
+}
+
 // RecordReport adds the differences between two reports.
 func (l *Log) RecordReport(before, after Report, now time.Time) {
 	at := now.Unix()

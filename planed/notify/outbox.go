@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -41,6 +42,9 @@ func (n *Notifier) sendOutbox(ctx context.Context) {
 			Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
 		if started.Before(q.due) || !n.attempt(ctx, doc, &q.scheduled) {
 			return
+		}
+		if q.Event == wire.NotifyProblem && q.failures >= maxAttempts { // a problem that lasts is queued again
+			maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
 		}
 		n.state.Outbox = n.state.Outbox[1:]
 		n.changed = true

@@ -42,6 +42,9 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 		}
 		n.Log.Info("this replica is now responsible for sending notifications")
 	}
+	if term == 0 {
+		n.failure.Store(nil) // only the leader can clear it by sending
+	}
 	return term != 0
 }
 

@@ -22,7 +22,14 @@ func (c *chosenFiles) add(list *[]string, path string) {
 // chooseHostFiles finds the files that the units name in flags, variables and credentials. Root reads no file that another
 // account could redirect.
 func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.Credential) (*chosenFiles, error) {
-	c := &chosenFiles{ofRoot: settingsFiles(ctx)}
+	c := &chosenFiles{}
+	for _, path := range settingsFiles(ctx) {
+		if strings.HasPrefix(path, "/run/") && exists(path) {
+			c.add(&c.lacking, path)
+		} else {
+			c.ofRoot = append(c.ofRoot, path)
+		}
+	}
 	for _, path := range options.files() {
 		switch {
 		case isLoadedCredential(path):

@@ -32,9 +32,6 @@ type checkResult struct {
 }
 
 func runCheck(ctx context.Context, c *command.Call) error {
-	if c.WantsJSON() {
-		return fault.Usagef("--check prints text, so it does not work with --json")
-	}
 	result, err := checkFleet(ctx, c)
 	if err != nil {
 		result = checkResult{status: checkUnknown, summary: err.Error()}
@@ -52,11 +49,14 @@ func runCheck(ctx context.Context, c *command.Call) error {
 }
 
 func checkFleet(ctx context.Context, c *command.Call) (checkResult, error) {
+	if c.WantsJSON() { // the exit code of a usage error would mean CRITICAL
+		return checkResult{}, errors.New("--check prints text, so it does not work with --json")
+	}
 	plane, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return checkResult{}, err
 	}
-	s := &survey{call: c, plane: plane, client: client}
+	s := &survey{call: c, plane: plane, client: client, depotWithin: partWithin}
 	if err := s.gather(ctx, false); err != nil {
 		return checkResult{}, err
 	}
@@ -64,6 +64,8 @@ func checkFleet(ctx context.Context, c *command.Call) (checkResult, error) {
 	switch {
 	case len(items) > 0:
 		return worstOf(items), nil
+	case s.lacksUsage:
+		return checkResult{}, errors.New("the depot has not said how full it is")
 	case s.LacksTeam:
 		return checkResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")
 	}

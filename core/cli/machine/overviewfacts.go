@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -32,6 +33,8 @@ const (
 // survey gathers the facts for the overview.
 type survey struct {
 	advice.Facts
+	depotWithin time.Duration // 0 means usageWithin
+
 	call   *command.Call
 	plane  *operator.Plane
 	client *planeclient.Client
@@ -196,7 +199,7 @@ func (s *survey) readSecrets(ctx context.Context) {
 }
 
 func (s *survey) readDepot(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, usageWithin)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotWithin, usageWithin))
 	defer cancel()
 	place, _ := factory.Of(s.call).DepotPlace() // a command that needs the depot reports bad settings
 	s.HasDepot = place != nil

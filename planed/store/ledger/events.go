@@ -125,7 +125,9 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 }
 
 func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
-	log.DropStale(history.ReportOf(r))
+	present := history.ReportOf(r)
+	log.DropStale(present)
+	log.OpenMissing(present, r.LastCheck)
 	doc.Events = append(doc.Events, log.Events(wire.MachinePlace{Name: r.Name, ID: r.ID}, since, now)...)
 	if log.Dropped > max(0, since.Unix()) {
 		doc.Dropped[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}
