@@ -65,6 +65,9 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	}
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
 	catchUp.Relabel = &req
+	if catchUp.EarlierLabels, err = plane.Entries().SignedLabels(); err != nil {
+		return err
+	}
 	catchUp.DryRun = selection.DryRun
 	defer l.noteWaiting(ctx, c, machines)
 	if selection.DryRun {

@@ -40,7 +40,8 @@ func (r *Release) isRolledBack(bad *Revision) bool {
 	case bad.body == nil, slices.ContainsFunc(r.machines, func(m *machine) bool { return len(m.waitingForVersion(bad)) > 0 }):
 		return false
 	}
-	return len(r.toRollBack(Rollback{from: bad, For: r.ringOf(bad)})) == 0
+	withFrozen := Selection{Names: labelsOf(r.machines)}
+	return len(r.toRollBack(Rollback{from: bad, For: r.ringOf(bad), typed: withFrozen})) == 0
 }
 
 // machinesOf returns the machines of a selection that is known to be valid.

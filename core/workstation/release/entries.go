@@ -150,6 +150,11 @@ func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed ma
 		if !batch.IsEntryName(name) || batch.IsStray(name) && s.release.machineNamed(name) == nil {
 			continue
 		}
+		if batch.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
+			if err := s.release.requireRings("the entry " + name); err != nil {
+				return nil, err
+			}
+		}
 		archive, err := dir.Archive(name, s.EachName)
 		if err != nil && !s.release.hasMachineFor(name) {
 			s.shelf.client.Progress.Notef("fleet: skipping %s, which is not the name of a machine: %s", name, err)

@@ -101,8 +101,6 @@ func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machi
 		switch {
 		case err != nil && fault.CodeOf(err) != batch.CodeEntryAmbiguous:
 			return err
-		case entry.name == m.Name: // its own entry does not depend on labels
-			continue
 		case entry.name != "":
 			selection.Names = append(selection.Names, m.Name)
 			entries[entry.name] = eachEntry{entry.archive, rand.Text()}

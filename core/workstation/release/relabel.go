@@ -32,7 +32,7 @@ func (s *syncRun) planReplacing() {
 			updates := has.Version != "" && !o.Release.Removes() && o.Release.Number != has.Number
 			frozen := updates && m.isFrozen(r.Name)
 			isHotfix := v != nil && v.typedSelection().names(m) && !s.opts.relabels(naming.FreezeLabel)
-			hasOldWindow := updates && s.opts.relabels(naming.WindowLabel) && lacksLabelWindow(o, v, m)
+			hasOldWindow := updates && s.opts.relabels(naming.WindowLabel) && s.opts.lacksLabelWindow(o, v, m)
 			switch {
 			case frozen && !isHotfix:
 				cancels = append(cancels, o)
@@ -55,9 +55,13 @@ func (r *Release) revisionOf(o wire.OrderRecord) *Revision {
 }
 
 // lacksLabelWindow reports whether an order should have the window of its machine's label, and has another. v can be nil.
-func lacksLabelWindow(o wire.OrderRecord, v *Revision, m *machine) bool {
+func (s Sync) lacksLabelWindow(o wire.OrderRecord, v *Revision, m *machine) bool {
 	hasOwnWindow := v != nil && !v.body.Work.Window.IsZero()
 	window, _ := naming.Window(m.Labels) // the command has checked it
+	if window.IsZero() {                 // the --window of a rollback or a retry is only in the order, and must outlast the label
+		earlier, _ := naming.Window(s.EarlierLabels[m.ID])
+		hasOwnWindow = hasOwnWindow || o.Window != earlier
+	}
 	return !hasOwnWindow && o.Window != window
 }
 

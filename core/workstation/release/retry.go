@@ -43,9 +43,6 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 	if len(ready.frozen) > 0 {
 		b.client.Progress.Notef("fleet: skipping the frozen machines %s", view.Names(labelsOf(ready.frozen)))
 	}
-	for _, warning := range ready.freezeWarnings() {
-		b.client.Progress.Notef("fleet: %s", warning)
-	}
 	return b.sender.send(ctx, r, ready)
 }
 
@@ -86,7 +83,6 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 		return d, nil
 	}
 	d.withEach = opts.WithEach
-	d.typed = v.typedSelection()
 	d.windowChosen = opts.Window.DailySet
 	d.expiryChosen = opts.Window.ExpiresSet
 	return d, opts.Window.Apply(&d.body.Work, now)

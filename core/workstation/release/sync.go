@@ -27,6 +27,8 @@ type Sync struct {
 	Window batch.Window // only its Daily counts, and only with Again
 	// Relabel is the command's change of labels for the machines in Only, or nil. A dry run assumes it.
 	Relabel *wire.LabelRequest
+	// EarlierLabels has the signed labels before that change, by machine ID.
+	EarlierLabels map[string]map[string]string
 	// Show gets the plan of each release before its orders are submitted. It can be nil.
 	Show func(*Plan)
 

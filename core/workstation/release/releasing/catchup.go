@@ -27,6 +27,8 @@ type CatchUp struct {
 	ShowsPlan bool
 	// Relabel is the command's change of labels, or nil.
 	Relabel *wire.LabelRequest
+	// EarlierLabels has the signed labels before that change, by machine ID.
+	EarlierLabels map[string]map[string]string
 	// DryRun means that Leave only says what it would do after that change.
 	DryRun bool
 
@@ -107,7 +109,7 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Relabel}
+	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Relabel, EarlierLabels: o.EarlierLabels}
 	if o.ShowsPlan {
 		opts.Show = func(plan *release.Plan) {
 			ShowSync(c, plan, dryRun)
