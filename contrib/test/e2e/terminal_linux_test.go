@@ -1,0 +1,30 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+func TestTerminalShowsProgressLabelsAndNextStep(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.install(w.host(lab.HostSpec{}), "dana", "box", "--label", "env=prod")
+	shown := func(want string, args ...string) string {
+		at := w.atTerminal(args...)
+		w.screen(&at.screen, want)
+		<-at.exit
+		return at.screen.String()
+	}
+	shown("env=prod", "ls")
+
+	rollout := []string{"run", "--all", "--verify", w.saveScript("healthy.sh", "echo healthy >&2"), "--", "true"}
+	if screen := shown("box: healthy", rollout...); !strings.Contains(screen, "] 0/1 ") || strings.Contains(screen, "agentd: ") {
+		t.Errorf("want a progress bar in place of the agent's notes: %q", screen)
+	}
+	shown("agentd: verifying the change", append([]string{"-v"}, rollout...)...)
+
+	shown("fleet order dismiss answer", "run", "--all", "--id", "answer", "--", "false")
+	w.must("fleet", "order", "dismiss", "answer")
+}
