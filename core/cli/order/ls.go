@@ -232,7 +232,8 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 			l.finder.Store.Forget()
 			local = l.finder.Store.Records()
 		}
-		if l.machines != nil && !l.machines[o.Machine] || l.filter.Failed && !o.Failed() {
+		wentWrong := o.Failed() || (l.filter.Unresolved && o.Warning == wire.OrderFetchFailed)
+		if (l.machines != nil && !l.machines[o.Machine]) || (l.filter.Failed && !wentWrong) {
 			return nil
 		}
 		o.Argv = local.Command(o)
