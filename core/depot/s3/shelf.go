@@ -155,7 +155,19 @@ func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
 		data, err = s.bucket.Follow(ctx, objectURL)
 		return err
 	})
+	if err == nil && len(data) == 0 {
+		return data, s.checkIsObject(ctx, name)
+	}
 	return data, s.explain(err)
+}
+
+// checkIsObject returns depot.ErrMissing for a directory, which some stores serve like an empty object.
+func (s shelf) checkIsObject(ctx context.Context, name string) error {
+	items, err := s.List(ctx, name)
+	if err == nil && (len(items) == 0 || items[0].Name != name) {
+		return depot.ErrMissing
+	}
+	return err
 }
 
 func (s shelf) ObjectURL(room depot.Reservation, name string) (string, error) {
