@@ -127,6 +127,7 @@ func TestVerificationStaysAsCheck(t *testing.T) { // R51
 // each returns a change that gives an order the entry "kiosk". A path is NAME, NAME/ or NAME>TARGET, and a file has its name as content.
 func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 	c.t.Helper()
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	recipient, err := age.ParseX25519Recipient(c.orderAddress().Recipient)
 	if err != nil {
 		c.t.Fatal(err)

@@ -54,6 +54,7 @@ type checkout struct {
 
 // newCheckout returns a team whose administrators are dana and ada, and whose member is mo.
 func newCheckout() checkout {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String()}
 	for _, p := range []person{dana, ada, mo} {
 		list.Members = append(list.Members, teamlist.Member{Name: string(p), Admin: p != mo, Keys: []string{p.key().Key}})

@@ -119,6 +119,7 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 func recipientsOf(readers []string) ([]age.Recipient, error) {
 	recipients := make([]age.Recipient, len(readers))
 	for i, reader := range readers {
+		//lint:ignore SA1019 released programs accept only X25519 keys
 		recipient, err := age.ParseX25519Recipient(reader)
 		if err != nil {
 			return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
@@ -184,6 +185,7 @@ type Key struct {
 
 // NewKey generates a key.
 func NewKey() (*Key, error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a key for the depot: %w", err)

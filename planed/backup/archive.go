@@ -40,6 +40,7 @@ type Writer struct {
 
 // NewWriter begins a backup for a RecoveryKey.Recipient.
 func NewWriter(w io.Writer, recipient string) (*Writer, error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	to, err := age.ParseX25519Recipient(recipient)
 	if err != nil {
 		return nil, err

@@ -74,6 +74,7 @@ func TestBackupIsCompressed(t *testing.T) {
 
 func encrypt(key RecoveryKey, plain []byte) []byte {
 	var file bytes.Buffer
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	w := must(age.Encrypt(&file, must(age.ParseX25519Recipient(key.Recipient))))
 	must(w.Write(plain))
 	w.Close()

@@ -24,6 +24,7 @@ type RecoveryKey struct {
 
 // NewRecoveryKey returns a key for the plane with this pin.
 func NewRecoveryKey(pin string) (RecoveryKey, error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return RecoveryKey{}, err

@@ -109,6 +109,7 @@ func versionWithEntry(t *testing.T, number int64) func(*wire.Order) {
 	return func(o *wire.Order) {
 		o.Release = &wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
 		o.Argv[2] = wire.Exact(strings.Replace(string(o.Argv[2]), "exit 3", `test -f "$FLEET_EACH"`, 1))
+		//lint:ignore SA1019 released programs accept only X25519 keys
 		recipient, err := age.ParseX25519Recipient(o.Recipient)
 		if err != nil {
 			t.Fatal(err)

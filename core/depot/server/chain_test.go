@@ -32,6 +32,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	admin := func(name string, key ssh.Signer) teamlist.Member {
 		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}
 	}
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
@@ -91,6 +92,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	f := newFixture(t)
 	member := newSigner(t)
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}

@@ -60,6 +60,7 @@ func TestShelfListsAllPages(t *testing.T) {
 // sendNewTeam gives the depot a team of an administrator and a job, and returns its identity.
 func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	t := f.t
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	limited := signerfile.Of(job.PublicKey())

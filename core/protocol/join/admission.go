@@ -107,6 +107,7 @@ func unwrap(b []byte) []byte {
 // malformed returns the name of a field that cannot be used, or "".
 func (f *admissionFile) malformed() string {
 	url, urlErr := wire.PlaneURL(f.Plane.URL)
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	_, recipientErr := age.ParseX25519Recipient(f.Recipient)
 	_, oneTimeErr := f.OneTime.keys().Public()
 	switch {
@@ -148,6 +149,7 @@ func (a *Admission) SealAddress(address order.Address) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	recipient, err := age.ParseX25519Recipient(a.Recipient)
 	if err != nil {
 		return nil, err
@@ -170,6 +172,7 @@ type Opener struct {
 
 // NewOpener returns a new Opener, and the value for Admission.Recipient.
 func NewOpener() (o Opener, recipient string, err error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return o, "", fmt.Errorf("cannot create a key for the admission: %w", err)

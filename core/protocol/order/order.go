@@ -66,6 +66,7 @@ func ParseAddress(s string) (Address, error) {
 	if err != nil || len(b) != sha256.Size || audience != strings.ToLower(audience) {
 		return Address{}, errAddress
 	}
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	if r, err := age.ParseX25519Recipient(recipient); err != nil || r.String() != recipient {
 		return Address{}, errAddress
 	}
@@ -172,6 +173,7 @@ func (a Address) WorkspaceDigest(o *wire.Order) string {
 }
 
 func (a Address) seal(text, signature []byte) ([]byte, error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	r, err := age.ParseX25519Recipient(a.Recipient)
 	if err != nil {
 		return nil, errAddress
@@ -200,6 +202,7 @@ type Key struct{ id *age.X25519Identity }
 
 // NewKey generates a key pair for encrypting orders.
 func NewKey() (*Key, error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a key for orders: %w", err)

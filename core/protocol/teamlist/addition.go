@@ -49,6 +49,7 @@ func (a *Addition) check() error {
 		_, err := ParseKey(a.Key)
 		return err
 	case KindComputer:
+		//lint:ignore SA1019 released programs accept only X25519 keys
 		if _, err := age.ParseX25519Recipient(a.Key); err != nil {
 			return errors.New("the key of a computer is not an age key")
 		}

@@ -206,6 +206,7 @@ func IsTeamID(id string) bool {
 }
 
 func (l *List) check(keys parsedKeys) error {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	_, keyErr := age.ParseX25519Recipient(l.Key)
 	switch {
 	case l.Kind != kindList:

@@ -45,6 +45,7 @@ func must[T any](value T, err error) T {
 }
 
 func newTeam() *InForce {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	list := List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String(),
 		Roster: Roster{Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}}
 	first := must(SignList(list, dana))

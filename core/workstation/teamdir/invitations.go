@@ -28,6 +28,7 @@ type Invitation struct {
 func (i Invitation) isLasting() bool { return i.Until.IsZero() }
 
 func (i Invitation) check() error {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	if _, err := age.ParseX25519Recipient(i.Reader); err != nil || !wire.IsFingerprint(i.For) {
 		return errors.New("an invitation has an invalid key")
 	}

@@ -30,6 +30,7 @@ func KeyBackupEnvelope() string { return depot.InvitationName(kindKeyBackup) }
 
 // CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
 func CanSealFor(key Key) bool {
+	//lint:ignore SA1019 the backup must open with the SSH key alone
 	_, err := agessh.ParseRecipient(key.Line)
 	return err == nil
 }
@@ -40,6 +41,7 @@ func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (tea
 	if err != nil {
 		return nil, err
 	}
+	//lint:ignore SA1019 the backup must open with the SSH key alone
 	recipient, err := agessh.ParseRecipient(signerfile.Of(public).Key)
 	if err != nil {
 		return nil, err

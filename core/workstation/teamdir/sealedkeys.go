@@ -143,6 +143,7 @@ func (t target) sealForReaders(teamKeys []*depot.Key, computers []string, again 
 }
 
 func sealKey(private *depot.Key, computer string) (teamlist.File, error) {
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	recipient, err := age.ParseX25519Recipient(computer)
 	if err != nil {
 		return nil, err

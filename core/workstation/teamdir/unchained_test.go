@@ -247,6 +247,7 @@ func TestFormerAdministratorCannotForkList(t *testing.T) { // R46
 func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	f := newFixture(t)
 	laptop := newPerson(t, "laptop")
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
 	must(t, f.as(f.mo).Add("mo", KindKey, laptop.line()))

@@ -77,6 +77,7 @@ func checkAddition(a *Addition, id, person string) error {
 		_, err := ParseKey(a.Key)
 		return cmp.Or(checkHeader(a.Header, KindKey, id), err)
 	}
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	if _, err := age.ParseX25519Recipient(a.Key); err != nil {
 		return errors.New("the key of a computer is not an age key")
 	}
