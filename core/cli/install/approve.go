@@ -152,6 +152,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := newReplacer(c, p, plane.Client, asker(c, opts.yes, func() {}))
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
+		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheck(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}
 	return c.Show(view.About(did.Machine, did.Name, did), err, func() error {
@@ -207,4 +208,19 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}
 	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Shown())
+}
+
+// firstCheckWait covers the installation that follows an approval, also on a slow machine.
+const firstCheckWait = 2 * time.Minute
+
+func awaitFirstCheck(ctx context.Context, plane keyring.Admitter, m wire.Machine) {
+	plane.Call.Notef("waiting for the first check of %s, to send its releases", m.Name)
+	ctx, cancel := context.WithTimeout(ctx, firstCheckWait)
+	defer cancel()
+	for ; ctx.Err() == nil; pause(ctx, time.Second) {
+		if now, err := plane.Machine(ctx, m.ID); err == nil && now.Presence != wire.Never {
+			return
+		}
+	}
+	plane.Call.Notef("%s has not checked in yet; when it has, run: fleet release sync", m.Name)
 }

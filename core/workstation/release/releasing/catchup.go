@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
@@ -31,6 +32,8 @@ type CatchUp struct {
 	EarlierLabels map[string]map[string]string
 	// DryRun means that Leave only says what it would do after that change.
 	DryRun bool
+	// AwaitJoin, if set, waits for the first check of the machines. Until then, the plane takes their agents for too old.
+	AwaitJoin func(context.Context)
 
 	mu       sync.Mutex
 	machines map[string]bool
@@ -66,6 +69,10 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 		return
 	}
 	steps, err := o.sync(ctx, c, via)
+	if err == nil && o.AwaitJoin != nil && slices.ContainsFunc(steps, lacksNewAgent) {
+		o.AwaitJoin(ctx)
+		steps, err = o.sync(ctx, c, via)
+	}
 	if o.WithEach {
 		keepWithEach(steps)
 	}
@@ -77,6 +84,11 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	if failed && !o.DryRun {
 		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
 	}
+}
+
+func lacksNewAgent(s release.Step) bool {
+	return (s.Error != nil && s.Error.Code == tooold.CodeAgent) ||
+		slices.ContainsFunc(s.Missed, func(m release.Miss) bool { return m.Error.Code == tooold.CodeAgent })
 }
 
 // keepWithEach adds --with-each to the command that adds a missing entry. Without it, that command would leave no order.
