@@ -232,7 +232,7 @@ func (p outages) inChangeThatIsUndone() {
 	p.cutAt("bad", wire.PhaseUndo, "undo")
 	p.cutAt("bad", wire.PhaseUndoReboot, "reboot")
 	p.cutAt("bad", wire.PhaseUndoVerify, "again")
-	p.fails(143, "undone, because a person cancelled", "order", "wait", "kiosk/bad", "--timeout", longTimeout)
+	p.fails(143, "undone, because the script did not succeed", "order", "wait", "kiosk/bad", "--timeout", longTimeout)
 	if ran := p.sh(p.h, "dana", "cat ~/ran"); ran != "script\nundo\nundo\nverify\nverify\n" {
 		p.t.Errorf("these scripts have run: %q", ran)
 	}
