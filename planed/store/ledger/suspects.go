@@ -13,8 +13,9 @@ import (
 
 // suspects lets a search for failures skip the orders that can never be one. Only the first search after a start reads all orders.
 //
-// It is in memory, because older replicas write to the same store and would not maintain a table. It is right whoever writes:
-// numbers only grow, and a cleared order never changes its result. A database that fails over can go back in time, so suspects
+// It is in memory, because older replicas write to the same store and would not maintain a table.
+// Writes of other replicas cannot make it wrong, because order numbers only grow, and a cleared order never changes its result.
+// A database that fails over can go back in time, so suspects
 // begins again after an outage, and if its latest order is no longer the same.
 type suspects struct {
 	mu      sync.Mutex
