@@ -90,7 +90,9 @@ func (s *Store) reload() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keyPairs, s.damaged, s.blocked = keyPairs, damaged, blocked
+	s.keyPairs = keyPairs
+	s.damaged = damaged
+	s.blocked = blocked
 }
 
 // mine returns held[i] if it belongs to this machine.

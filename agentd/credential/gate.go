@@ -89,7 +89,9 @@ func (s *Store) readGate() (g gates, err error) {
 // marked as accepted or refused.
 func (g *gates) adopt(disk gates) {
 	if g.next != nil && disk.next != nil && *g.next == *disk.next {
-		disk.nextRefused, disk.nextAccepted, disk.loadedAccepted = g.nextRefused, g.nextAccepted, g.loadedAccepted
+		disk.nextRefused = g.nextRefused
+		disk.nextAccepted = g.nextAccepted
+		disk.loadedAccepted = g.loadedAccepted
 	}
 	disk.problem = g.problem
 	*g = disk
@@ -207,7 +209,10 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 		return false, s.wroteGate(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
 	s.mu.Lock()
-	s.gates.next, s.gates.nextRefused, s.gates.nextAccepted, s.gates.loadedAccepted = &v, false, false, false
+	s.gates.next = &v
+	s.gates.nextRefused = false
+	s.gates.nextAccepted = false
+	s.gates.loadedAccepted = false
 	s.mu.Unlock()
 	return true, s.wroteGate(nil)
 }
@@ -248,7 +253,10 @@ func (s *Store) keepGate() error {
 		return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
 	}
 	s.mu.Lock()
-	s.gates.loaded, s.gates.next, s.gates.nextAccepted, s.gates.nextRefused = n, nil, false, false
+	s.gates.loaded = n
+	s.gates.next = nil
+	s.gates.nextAccepted = false
+	s.gates.nextRefused = false
 	s.mu.Unlock()
 	return s.wroteGate(nil)
 }
@@ -267,7 +275,9 @@ func (s *Store) dropNext() error {
 		return s.wroteGate(fmt.Errorf("cannot remove the gate token that the plane withdrew: %w", err))
 	}
 	s.mu.Lock()
-	s.gates.next, s.gates.nextRefused, s.gates.loadedAccepted = nil, false, false
+	s.gates.next = nil
+	s.gates.nextRefused = false
+	s.gates.loadedAccepted = false
 	s.mu.Unlock()
 	return s.wroteGate(nil)
 }

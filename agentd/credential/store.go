@@ -187,7 +187,9 @@ func (s *Store) reload() (lost *Credential) {
 		loaded[in] = lost
 	}
 	same := s.loaded[s.cursor].is(loaded[s.cursor])
-	s.loaded, s.damaged, s.blocked = loaded, damaged, blocked
+	s.loaded = loaded
+	s.damaged = damaged
+	s.blocked = blocked
 	s.planeErr = planeErr
 	if !unread { // keep the old values if a file could not be read
 		s.plane, s.former, s.replacedAt = plane, former, replacedAt
