@@ -28,15 +28,16 @@ LDFLAGS   = -s -w $(if $(filter darwin,$(TARGET_OS)),,-buildid=) -X main.version
 # millisecond of init.
 TAGS     := urfave_cli_no_docs
 COMMA    := ,
-# $(call BUILD,MORE) builds with more tags than TAGS.
-BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
+# $(call BUILD,MORE) builds with more tags than TAGS. The linker drops the debug information, so the compiler need not
+# write it. That, and fewer garbage collections in the compiler, save a quarter of the time.
+BUILD     = GOGC=400 $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -gcflags all=-dwarf=false -ldflags '$(LDFLAGS)'
 # fleet-host trusts the key that signs the artifacts of this build.
 SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"'
 # Nearly all of agentd's file stays in its memory. Without inlining in these packages, and with
 # less padding between functions, it is over 700 KiB smaller. The ciphers and the runtime keep their speed.
 NO_INLINE = fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.com/... encoding/json/... encoding/asn1 regexp/... text/... mime/... \
             archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...
-SMALL     = $(NO_INLINE:%=-gcflags '%=-l') -ldflags '$(LDFLAGS) -funcalign=16'
+SMALL     = $(NO_INLINE:%=-gcflags '%=-l -dwarf=false') -ldflags '$(LDFLAGS) -funcalign=16'
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 

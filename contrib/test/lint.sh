@@ -2,13 +2,15 @@
 # Checks formatting, generated files and shell scripts, and runs go vet and staticcheck.
 set -eu
 cd "$(dirname "$0")/../.."
+. contrib/test/goenv.sh
+export GOGC=400 # the compiler and the linters run a quarter faster
 unformatted=$(git ls-files '*.go' | grep -v '\.pb\.go$' | xargs gofmt -l)
 if [ -n "$unformatted" ]; then
   echo "not formatted: $unformatted" >&2
   exit 1
 fi
 go vet ./...
-GOOS=darwin go vet ./...
+GOOS=darwin GOARCH=arm64 go vet ./...
 go mod tidy -diff
 go tool -modfile=.ci/tools.mod staticcheck ./...
 plugins/proto/generate.sh --check

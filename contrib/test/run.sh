@@ -10,11 +10,9 @@
 # last lines list them with the reasons. RACE=1 enables the race detector in every mode.
 set -eu
 cd "$(dirname "$0")/../.."
-# With the Makefile's flags, the tests and the programs that they build share compiled packages.
-export GOFLAGS="-trimpath -buildvcs=false -tags=urfave_cli_no_docs -ldflags=-s ${GOFLAGS:-}"
+. contrib/test/goenv.sh
 # The same commit gets the same random cases. With RAPID_SEED=0, as with a plain go test, each run tries new ones.
 export RAPID_SEED="${RAPID_SEED:-1}"
-export CGO_ENABLED=0
 left=.cache/tests-left
 # Many tests mostly wait, so more packages and more tests run at once than there are cores.
 flags='-vet=off -timeout 60m -p 4 -parallel 5'
