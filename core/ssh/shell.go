@@ -29,7 +29,9 @@ type shell struct {
 	heard   tail // standard output before the shell is ready
 	ready   atomic.Bool
 	late    atomic.Bool // the shell was not ready in time
+	// Standard output passes through this pipe. newShell creates it, because close can run at the same time as start.
 	cut     *io.PipeReader
+	feed    *io.PipeWriter
 	closing sync.Once
 	gone    func() // called once, after the channel is closed
 }
@@ -52,9 +54,7 @@ func (sh *shell) close() {
 	sh.closing.Do(func() {
 		sh.session.Signal(ssh.SIGTERM)
 		sh.session.Close()
-		if sh.cut != nil {
-			sh.cut.CloseWithError(errClosed)
-		}
+		sh.cut.CloseWithError(errClosed)
 		sh.stderr.end()
 		sh.gone()
 	})
@@ -133,6 +133,7 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 
 func newShell(session *ssh.Session, gone func()) *shell {
 	sh := &shell{session: session, gone: gone}
+	sh.cut, sh.feed = io.Pipe()
 	sh.stderr.cond = sync.NewCond(&sh.stderr.mu)
 	sh.heard.cond = sync.NewCond(&sh.heard.mu)
 	session.Stderr = &sh.stderr
@@ -148,12 +149,11 @@ func (sh *shell) start(line string) (err error) {
 	if err != nil {
 		return err
 	}
-	r, w := io.Pipe()
 	go func() { // this goroutine ends with the channel, or with the connection
-		_, err := io.Copy(w, sh.hearing(out))
-		w.CloseWithError(err)
+		_, err := io.Copy(sh.feed, sh.hearing(out))
+		sh.feed.CloseWithError(err)
 	}()
-	sh.cut, sh.out = r, bufio.NewReaderSize(r, 64<<10)
+	sh.out = bufio.NewReaderSize(sh.cut, 64<<10)
 	if err = sh.session.Start(line); errors.Is(err, io.EOF) {
 		return errUnanswered
 	}
