@@ -19,9 +19,10 @@ import (
 )
 
 // shops adds kiosks from kiosk-001 on, and publishes till=v4 for them. The first two are absent, the next four fail, and the
-// check of the seventh fails afterwards.
-func (s *site) shops(n int) {
+// check of the seventh fails afterwards. It returns their IDs by name.
+func (s *site) shops(n int) map[string]string {
 	s.t.Helper()
+	ids := map[string]string{}
 	ctx := s.t.Context()
 	mark := wire.ReleaseMark{Name: "till", Version: "v4", Number: 4}
 	batch := &wire.BatchSubmission{ID: "o_4tfq4kpcgjm4eo55", Size: n, About: &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}}
@@ -31,6 +32,7 @@ func (s *site) shops(n int) {
 			s.clock.Advance(25 * time.Minute)
 		}
 		id := s.running(name(i), []string{"north", "south", "west"}[i%3])
+		ids[name(i)] = id
 		batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: id, ID: batch.ID, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")})
 	}
 	now := s.clock.Now()
@@ -52,6 +54,7 @@ func (s *site) shops(n int) {
 	_, err = s.store.Check(ctx, store.Check{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
 		Check: machine.Check{Presented: machine.Bearer(secret.Of(name(6)).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 2}, Digest: [16]byte{2}, At: now}})
 	must(s.t, err)
+	return ids
 }
 
 func TestPagesShowRelease(t *testing.T) {
@@ -165,4 +168,23 @@ func TestPageShowsEachRing(t *testing.T) {
 		}
 	}
 	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "v10 for pilot (1) v4 for role=kiosk (10)", "1 ahead kiosk-100 v10", "3 current")
+}
+
+func TestPageGroupsFrozenMachines(t *testing.T) {
+	s := newSite(t)
+	ids := s.shops(10)
+	ids["kiosk-100"] = s.running("kiosk-100", "")
+	for name, release := range map[string]string{
+		"kiosk-007": "till", // a failing health check still shows
+		"kiosk-008": "till",
+		"kiosk-009": naming.FreezeAll,
+		"kiosk-010": "other",
+		"kiosk-100": "till", // it has no version to keep
+	} {
+		_, err := s.store.Edit(t.Context(), ids[name], store.Change{By: s.by["dana"], At: s.clock.Now(),
+			Label: &store.LabelChange{Set: map[string]string{naming.FreezeLabel: release}}})
+		must(t, err)
+	}
+	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "1 unhealthy kiosk-007 v4",
+		"kiosk-100 no version; no order 2 frozen kiosk-008 v4 kiosk-009 v4 1 current kiosk-010 v4")
 }

@@ -1,13 +1,16 @@
 package batch
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestWindowMustOpenBeforeExpiry(t *testing.T) {
@@ -18,6 +21,40 @@ func TestWindowMustOpenBeforeExpiry(t *testing.T) {
 		if w.mayOpenBetween(saturday, opens) || !w.mayOpenBetween(saturday, opens.Add(time.Minute)) {
 			t.Errorf("with the offset %q, the window should first open at %v", offset, opens)
 		}
+	}
+}
+
+func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
+	// An order with files in a bucket lasts six days, so from this time on it ends on Sunday at 02:00, as the window opens.
+	monday := time.Date(2027, 1, 4, 2, 0, 0, 0, time.UTC)
+	const month = 30 * 24 * time.Hour
+	files := []FileName{{"build"}}
+	bucket := new(operator.Depot)
+	builtIn := &operator.Depot{Storage: depot.BuiltIn{}}
+	for name, test := range map[string]struct {
+		depot *operator.Depot
+		work  Work
+		now   time.Time
+		hint  string // empty if the machine gets its order
+	}{
+		"files in a bucket":   {bucket, Work{Files: files, Life: month}, monday, nearerToWindow},
+		"--fetch to a bucket": {bucket, Work{Fetch: []wire.Exact{"log"}, Life: month}, monday, nearerToWindow},
+		"a minute later":      {bucket, Work{Files: files, Life: month}, monday.Add(time.Minute), ""},
+		"no files":            {bucket, Work{Life: month}, monday, ""},
+		"the built-in depot":  {builtIn, Work{Files: files, Life: month}, monday, ""},
+		"an earlier expiry":   {bucket, Work{Files: files, Life: time.Hour}, monday, "a later --expires"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := &Addressee{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
+			p := &Plan{Addressees: []*Addressee{a}, by: &Client{Depot: test.depot}}
+			p.checkWindows(test.now)
+			switch f := fault.Of(a.Err); {
+			case test.hint == "" && f != nil:
+				t.Errorf("want an order, got %v", f)
+			case test.hint != "" && (f == nil || f.Code != CodeWindowUnusable || !strings.Contains(f.Hint, test.hint)):
+				t.Errorf("want a refusal with the hint %q, got %+v", test.hint, f)
+			}
+		})
 	}
 }
 
