@@ -25,6 +25,11 @@ func TestTerminalShowsProgressLabelsAndNextStep(t *testing.T) {
 	}
 	shown("agentd: verifying the change", append([]string{"-v"}, rollout...)...)
 
+	rollout[1] = "box"
+	if screen := shown("healthy", rollout...); !strings.Contains(screen, "s] box: ") || strings.Contains(screen, "agentd: ") {
+		t.Errorf("want a status line in place of the agent's notes: %q", screen)
+	}
+
 	shown("fleet order dismiss answer", "run", "--all", "--id", "answer", "--", "false")
 	w.must("fleet", "order", "dismiss", "answer")
 }

@@ -1,8 +1,10 @@
 package fanout
 
 import (
+	"bytes"
 	"fmt"
 	"io"
+	"regexp"
 	"sync"
 
 	"fleet.example/fleet/core/command"
@@ -11,15 +13,20 @@ import (
 
 // console serializes the writes to standard output and standard error, and keeps a live count below them. It is safe
 // for concurrent use.
+//
+// Drawing the count erases the cursor's line, so the count appears only while that line is known to have no output.
 type console struct {
 	call *command.Call
-	live bool // show the count; everything that is written must then end with a line break
+	live bool // show the count
 	// onBroken, if set, is called once, when standard output cannot be written.
 	onBroken func()
 
-	mu    sync.Mutex
-	count string // the count that is on the screen
-	err   error  // the first failed write to standard output
+	mu         sync.Mutex
+	count      string // the latest count
+	drawn      string // the count that is on the screen
+	midLine    bool   // the last write has not ended its line, as a prompt or a progress bar does
+	cursorLost bool   // some output may have moved the cursor to an earlier line
+	err        error  // the first failed write to standard output
 }
 
 // consoleStream is standard output or standard error of a console.
@@ -42,9 +49,15 @@ func (s consoleStream) Write(p []byte) (int, error) {
 	if isOutput && c.err != nil {
 		return 0, c.err
 	}
-	count := c.count
+	if len(p) == 0 {
+		return 0, nil
+	}
 	c.draw("")
-	defer c.draw(count)
+	defer c.redraw()
+	if c.live {
+		c.midLine = p[len(p)-1] != '\n'
+		c.cursorLost = c.cursorLost || mayLeaveLine(p)
+	}
 	n, err := s.text.Raw().Write(p)
 	if err == nil || !isOutput {
 		return len(p), nil // a failed note must not end the work on a machine
@@ -68,16 +81,70 @@ func (c *console) SetCount(text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.live {
-		c.draw(printable.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20))) // a wrapped line could not be erased
+		c.count = printable.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20)) // a wrapped line could not be erased
+		c.redraw()
+	}
+}
+
+// redraw shows the count, unless that could erase output. The caller holds the mutex.
+func (c *console) redraw() {
+	if !c.midLine && !c.cursorLost {
+		c.draw(c.count)
+	}
+}
+
+// canShowCount reports whether the count can appear below the output so far.
+func (c *console) canShowCount() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.live && !c.midLine && !c.cursorLost
+}
+
+// mayLeaveLine reports whether output has an escape sequence that is incomplete, or does more than set a colour or erase
+// in its line.
+func mayLeaveLine(output []byte) bool {
+	for {
+		i := bytes.IndexByte(output, '\x1b')
+		if i < 0 {
+			return false
+		}
+		if _, final := parseSequence(output[i:]); final != 'm' && final != 'K' {
+			return true
+		}
+		output = output[i+1:]
 	}
 }
 
 // draw changes the count on the screen. The caller holds the mutex.
 func (c *console) draw(text string) {
-	if text != c.count {
+	if text != c.drawn {
 		c.call.Stderr.Printf("\r\x1b[K%s", text)
-		c.count = text
+		c.drawn = text
 	}
+}
+
+// filteredStderr is the standard error of a machine without a prefix. It leaves out the redundant lines while the count
+// can replace them. It holds nothing back, so a prompt appears at once, and a line that arrives in pieces stays.
+type filteredStderr struct {
+	console   *console
+	redundant *regexp.Regexp
+}
+
+func (f filteredStderr) Write(p []byte) (int, error) {
+	out := f.console.stderr() // its writes never fail
+	from, at := 0, 0
+	for line := range bytes.Lines(p) {
+		if f.redundant.Match(line) {
+			out.Write(p[from:at])
+			from = at
+			if f.console.canShowCount() {
+				from += len(line)
+			}
+		}
+		at += len(line)
+	}
+	out.Write(p[from:])
+	return len(p), nil
 }
 
 // Limits for the output that --json collects, in bytes.

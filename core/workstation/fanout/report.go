@@ -23,7 +23,7 @@ type Layout struct {
 	Group bool
 	// Streams means that machines print the output of commands. JSON then wraps that output.
 	Streams bool
-	// Live shows a count on a terminal. All output must then consist of whole lines.
+	// Live shows a count on a terminal.
 	Live bool
 	// Redundant, if set, matches the lines of standard error that are left out while a terminal shows the count.
 	Redundant *regexp.Regexp
@@ -146,6 +146,9 @@ func (r *Report) Indexes() map[string]int {
 // Grouped reports whether each different output is printed once.
 func (r *Report) Grouped() bool { return r.layout.Group }
 
+// Prefixed reports whether each line of output starts with its machine's name.
+func (r *Report) Prefixed() bool { return r.layout.Prefixed }
+
 // Counts returns the number of results of each kind so far.
 func (r *Report) Counts() wire.Summary {
 	r.mu.Lock()
@@ -191,6 +194,8 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 	case r.layout.Prefixed:
 		one.Out = buffer(&lines{render: prefixed(label), out: r.stdout()})
 		one.Err = buffer(&lines{render: r.withoutRedundant(prefixed(label)), out: r.stderr()})
+	case r.live && r.layout.Redundant != nil:
+		one.Err = filteredStderr{r.console, r.layout.Redundant}
 	}
 	one.Stdin = strings.NewReader("")
 	one.Stdout = command.NewText(one.Out)

@@ -133,7 +133,7 @@ func (r *run) mark(i int, label string) {
 	if label == "" {
 		delete(r.running, i)
 	}
-	if !r.report.live {
+	if !r.report.live || !r.report.Prefixed() { // the work on one named machine can ask for a password on /dev/tty
 		return
 	}
 	sum := r.report.Counts()

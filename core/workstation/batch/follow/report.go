@@ -23,8 +23,9 @@ import (
 // NewReport returns the report for a command that leaves orders for these machines. "prefixed" starts each line of
 // output with the machine's name, and "group" prints each different output once.
 func NewReport(c *command.Call, machines []lookup.Machine, prefixed, group bool) *fanout.Report {
-	// Output without a prefix may end in the middle of a line, where the count would overwrite it.
-	layout := fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: prefixed}
+	// The output of one machine often goes to a program such as less, whose screen the status line would overwrite.
+	live := prefixed || command.IsTerminal(c.Stdout)
+	layout := fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: live}
 	if command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose {
 		layout.Redundant = routineNote
 	}

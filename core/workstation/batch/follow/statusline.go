@@ -15,6 +15,23 @@ import (
 // barWidth is the length of the progress bar, in characters.
 const barWidth = 12
 
+// showStatus updates the status line. "counts" is as for statusLine.
+func (s *watching) showStatus(counts map[string]int) {
+	elapsed := time.Since(s.began)
+	if s.Report.Prefixed() || len(s.members) != 1 {
+		s.Report.SetCount(statusLine(s.Report.Counts(), counts, elapsed))
+		return
+	}
+	only := s.members[0]
+	doing := activity(only.Order)
+	if only.started && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
+		doing = "running"
+	}
+	if !only.reported {
+		s.Report.SetCount(fmt.Sprintf("[%v] %s: %s", elapsed.Truncate(time.Second), s.Report.Label(only.Machine), doing))
+	}
+}
+
 // statusLine returns the line that a terminal shows below the output of a rollout. "counts" counts the orders without a
 // result by their activity.
 func statusLine(sum wire.Summary, counts map[string]int, elapsed time.Duration) string {

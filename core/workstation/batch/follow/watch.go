@@ -220,7 +220,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			doing[activity(m.Order)]++
 		}
 	}
-	s.Report.SetCount(statusLine(s.Report.Counts(), doing, time.Since(s.began)))
+	s.showStatus(doing)
 	if proceeds {
 		s.progressed = time.Now()
 	}
