@@ -21,7 +21,7 @@ func OrderFailure(o wire.OrderRecord) string {
 	case o.Code == wire.OrderUnverified:
 		return failedPhase(o) + "; the change stays, because the order has no --undo"
 	}
-	return o.Code + " in the phase " + o.Phase
+	return o.Code + " in the " + o.Phase + " phase"
 }
 
 func failedPhase(o wire.OrderRecord) string {
