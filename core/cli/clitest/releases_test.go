@@ -151,6 +151,16 @@ func cmdUnhealthy(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
+// cmdOff is the script command `off MACHINE…`. Each machine reports that its agent stops.
+func cmdOff(ts *testscript.TestScript, neg bool, args []string) {
+	for _, name := range args {
+		do(ts, neg, func(ctx context.Context) error {
+			p := current(ts)
+			return p.check(ctx, name, strings.Replace(p.machines[name].kiosk.checkBody(), wire.SaidRunning, wire.SaidStopping, 1))
+		})
+	}
+}
+
 func (k *kiosk) checkBody() string {
 	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures,
 		Releases: k.releases})

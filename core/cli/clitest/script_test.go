@@ -94,11 +94,14 @@ func runScripts(t *testing.T, dir string) {
 			"kiosk":     cmdKiosk,
 			"installs":  cmdInstalls,
 			"unhealthy": cmdUnhealthy,
+			"off":       cmdOff,
 			"mode":      cmdMode,
 			"lines":     cmdLines,
 			"width":     cmdWidth,
 			"now":       cmdNow,
 			"until":     cmdUntil,
+			"terminal":  cmdTerminal,
+			"fits":      cmdFits,
 		},
 	})
 }

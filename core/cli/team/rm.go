@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 type removeOptions struct {
@@ -34,6 +35,9 @@ type removeOptions struct {
 	// The plane's step finds these. inDoubt means that it has left a person who could be the member.
 	locked  []string
 	inDoubt bool
+
+	// left collects what the person must still do, for the end of the output. It is nil unless the output is brief.
+	left *strings.Builder
 }
 
 func removeCommand(b env.Build) *command.Command {
@@ -59,6 +63,9 @@ it first lists each change, asks on a terminal, and drops the links and pins. Fo
 deletions and changes of the list, and keeps the earlier ones.
 
 Meetings end, but SSH connections that are open stay open. fleet prints the command that ends them.
+
+At a terminal, fleet says what has ended, and then lists what is left to do. With -v, it also prints
+the result of each machine.
 
 The exit code is 0 if the plane, the depot and the key's machines have confirmed the removal. It is 8
 while one has not, or while a machine has a signer that the list does not explain. fleet and fleet
@@ -100,6 +107,13 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	if err != nil {
 		return err
 	}
+	session := factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey)
+	if wantsBrief(c) {
+		opts.left = new(strings.Builder)
+		opts.Sync.OrOrder.OnlyFailures = true
+		session.ToDo = opts.toDo(c)
+		defer opts.printLeft(c) // also after an interrupt, because a second run would not repeat all of it
+	}
 	wasConfined := isConfined(p.Team(), opts.Name)
 	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
 	// RemoveFromList reports the error of NextList.
@@ -107,24 +121,27 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		releasing.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
 	}
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
-	if err := opts.RemoveFromList(ctx, factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
+	if err := opts.RemoveFromList(ctx, session, agree); err != nil {
 		return opts.explainRefusedSince(err)
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)
 	keys := opts.LatestKeys(p.Team())
 	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
+	if given := opts.Sync.countGiven(); opts.isBrief() && given > 0 {
+		c.Notef("gave the new list to %s", view.Count(given, "machine", "machines"))
+	}
 	if !opts.Since.IsZero() {
-		restoreLabels(ctx, c, p, entries)
+		opts.restoreLabels(ctx, c, p, entries)
 	}
 	if ctx.Err() != nil {
 		return syncErr
 	}
 	keepErr := opts.keepGood(ctx, c, work, keys)
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
-	printRemains(c.Stderr, remaining)
+	opts.noteRemains(c, remaining)
 	if workErr != nil && planeErr == nil { // no failure, because a machine refuses such work once it has the list
-		c.Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
+		opts.toDo(c).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
 	}
 	noteLeft(c, p.Team(), opts, wasConfined)
 	var waits *command.Exit
@@ -184,14 +201,17 @@ func isConfined(v *teamdir.View, name string) bool {
 }
 
 func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined bool) {
-	if wasConfined {
+	switch {
+	case opts.isBrief():
+		opts.noteLeftBriefly(c, v, wasConfined)
+	case wasConfined:
 		c.Notef("%sWhat %s's commands have changed on the machines stays.", commitFirst(v), opts.Name)
-	} else {
+	default:
 		c.Notef("%sSSH connections that are open stay open, also %s's. This ends everybody's:", commitFirst(v), opts.Name)
 		c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 		c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
 	}
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
-		c.Notef("End %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
+		opts.toDo(c).Notef("End %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
 	}
 }

@@ -75,7 +75,7 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 		return err
 	}
 	if !isInvited {
-		c.Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", r.Name)
+		r.toDo(c).Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", r.Name)
 	}
 	return nil
 }
@@ -109,15 +109,15 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *oper
 		c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
 	}
 	if len(keys) > 0 && len(person.Tokens) > 0 {
-		c.Notef("%s keeps these tokens, which fleet token rm ends: %s", person.Name, strings.Join(person.Tokens, ", "))
+		r.toDo(c).Notef("%s keeps these tokens, which fleet token rm ends: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
 	if !team.MayBeLeaver(p.Team(), r.Name, person) {
 		return nil
 	}
 	r.inDoubt = true
-	c.Notef("the plane's person %s stays, because the keys do not show that it is %s; if it is, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
+	r.toDo(c).Notef("the plane's person %s stays, because the keys do not show that it is %s; if it is, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
-		c.Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
+		r.toDo(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
 	return nil
 }
@@ -144,11 +144,13 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	if err != nil || len(unused) == 0 {
 		return err
 	}
+	withdrawn := r.perMachine(c, "withdrew the unused admission of %s")
+	defer withdrawn.flush()
 	for _, m := range unused {
 		if _, err := client.Delete(ctx, m.ID); err != nil {
 			return err
 		}
-		c.Notef("withdrew the unused admission of %s", view.MachineName(m.Name, m.ID))
+		withdrawn.add(view.MachineName(m.Name, m.ID))
 		if err := p.Machines().Forget(ctx, m.ID); err != nil {
 			return err
 		}
@@ -161,8 +163,10 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 }
 
 // restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
-func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, before []operator.TeamEntry) {
+func (r *removeOptions) restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, before []operator.TeamEntry) {
 	_, client, connectErr := factory.Of(c).Connect()
+	restored := r.perMachine(c, "gave %s its earlier labels at the plane")
+	defer restored.flush()
 	for _, was := range before {
 		entry, err := p.Entries().Get(was.ID)
 		if err != nil || entry.ID == "" || maps.Equal(entry.GivenLabels(), was.GivenLabels()) {
@@ -174,10 +178,10 @@ func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, befo
 			_, err = client.Label(ctx, entry.ID, dropped.ToEntry())
 		}
 		if err == nil {
-			c.Notef("gave %s its earlier labels at the plane", dropped.Name)
+			restored.add(dropped.Name)
 			continue
 		}
-		c.Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
+		r.toDo(c).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
 		if fault.Of(err).Exit == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}

@@ -36,9 +36,13 @@ func (r *removeOptions) endWork(ctx context.Context, c *command.Call, keys []str
 	ordersErr := work.findOrders(ctx, client, keys, r.locked)
 	versionsErr := work.findVersions(ctx, client, keys)
 	cancelErr := work.cancelWaiting(ctx, client)
-	work.note(c, r.Name)
+	if r.isBrief() {
+		r.noteWorkBriefly(c, work)
+	} else {
+		work.note(c, r.Name)
+	}
 	if len(work.versions)+len(work.waiting) > 0 {
-		err = noteOlderAgents(ctx, client)
+		err = noteOlderAgents(ctx, r.toDo(c), client)
 	}
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
 }
@@ -124,11 +128,11 @@ func (w leftWork) note(c *command.Call, name string) {
 	}
 }
 
-func noteOlderAgents(ctx context.Context, client *ordering.Client) error {
+func noteOlderAgents(ctx context.Context, c *command.Call, client *ordering.Client) error {
 	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
-		client.Call.Notef("these agents are too old to end work with its author; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
+		c.Notef("these agents are too old to end work with its author; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
 	}
 	return err
 }
@@ -161,7 +165,12 @@ func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work left
 			c.Notef("kept %s=%s, with you as the author", v.Version.Name, v.Version.Version)
 		}
 	}
-	for _, name := range slices.Compact(releases) {
+	releases = slices.Compact(releases)
+	if r.isBrief() {
+		r.noteHeldBriefly(c, releases)
+		return nil
+	}
+	for _, name := range releases {
 		if r.Distrust {
 			c.Notef("publish a new version of %s for all its machines with fleet run, and give it new secrets, because a thief may know the old ones", name)
 		} else {

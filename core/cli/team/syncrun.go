@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -52,6 +53,13 @@ type syncOptions struct {
 func (opts *syncOptions) hasGiven(machine string) bool {
 	_, given := opts.given.Load(machine)
 	return given
+}
+
+func (opts *syncOptions) countGiven() (count int) {
+	for range opts.given.Range {
+		count++
+	}
+	return count
 }
 
 func (opts *syncOptions) noteGiven(m lookup.Machine) {
@@ -149,7 +157,11 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 		return
 	}
 	if err := s.BeforeMachines(ctx); err == nil && len(machines) > 0 {
-		selection.Each(ctx, s.call, machines, upkeep.WithLink(s.OverSSH), nil)
+		c := *s.call
+		if s.opts.OrOrder.OnlyFailures {
+			c.Stdout = command.NewText(io.Discard)
+		}
+		selection.Each(ctx, &c, machines, upkeep.WithLink(s.OverSSH), nil)
 	}
 }
 

@@ -146,6 +146,9 @@ func (r *Report) Indexes() map[string]int {
 // Grouped reports whether each different output is printed once.
 func (r *Report) Grouped() bool { return r.layout.Group }
 
+// OmitsSuccesses reports whether the caller says what has succeeded.
+func (r *Report) OmitsSuccesses() bool { return r.layout.Successes == NoSuccesses }
+
 // Prefixed reports whether each line of output starts with its machine's name.
 func (r *Report) Prefixed() bool { return r.layout.Prefixed }
 

@@ -28,9 +28,14 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	for _, list := range plan.Lists {
 		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(differences(&list.Was.Roster, &list.Next.Roster), "; ")))
 	}
+	dropped, adopted := plan.Dropped, plan.Adopted
+	if s.ToDo != nil {
+		dropped = teamdir.FoldMachines(dropped)
+		adopted = teamdir.FoldMachines(adopted)
+	}
 	noteAll(s, "The next list does this:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
-	noteAll(s, "fleet drops these changes by the keys:", plan.Dropped)
-	noteAll(s, "These changes by the keys stay, and you vouch for them:", append(kept, plan.Adopted...))
+	noteAll(s, "fleet drops these changes by the keys:", dropped)
+	noteAll(s, "These changes by the keys stay, and you vouch for them:", append(kept, adopted...))
 	choice.explain(s)
 	if err := agree(); err != nil {
 		return err
@@ -45,7 +50,7 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	if err := editor.finishList(ctx, replaced, false); err != nil {
 		return err
 	}
-	r.noteImages(s, editor.images())
+	r.noteImages(s.toDo(), editor.images())
 	return nil
 }
 

@@ -19,8 +19,10 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // Editor changes a team's directory as one of its members. The caller must close it.
@@ -206,13 +208,21 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		return err
 	}
 	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
-		t.session.Notef("you now vouch for the entries that the key had signed: %s", machineLabels(replaced.Adopted))
+		adopted := machineLabels(replaced.Adopted)
+		if t.session.ToDo != nil {
+			adopted = view.Count(len(replaced.Adopted), "machine", "machines")
+		}
+		t.session.Notef("you now vouch for the entries that the key had signed: %s", adopted)
 	}
 	if len(replaced.Dropped) > 0 {
-		t.session.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", machineLabels(replaced.Dropped))
+		dropped := machineLabels(replaced.Dropped)
+		if t.session.ToDo != nil {
+			dropped = strings.Join(nameset.Fold(labelsOf(replaced.Dropped)), ", ")
+		}
+		t.session.toDo().Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", dropped)
 	}
 	if v := &t.Accepted.View; v.Mode().HasChain() {
-		notePinsToRenew(t.session, &before, v)
+		notePinsToRenew(t.session.toDo(), &before, v)
 	}
 	return nil
 }
@@ -226,12 +236,14 @@ func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
 		WithSteps(remedy.Look("to see the files that are in the way", "team", "status"))
 }
 
-func machineLabels(machines []teamdir.Machine) string {
+func machineLabels(machines []teamdir.Machine) string { return strings.Join(labelsOf(machines), ", ") }
+
+func labelsOf(machines []teamdir.Machine) []string {
 	names := make([]string, len(machines))
 	for i, m := range machines {
 		names[i] = m.Label()
 	}
-	return strings.Join(names, ", ")
+	return names
 }
 
 // notePinsToRenew says who must get the new pin after an administrator's key has lost its role. With an earlier pin, a

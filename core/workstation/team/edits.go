@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // AddOwnKey adds a further key of the member who signs to the directory.
@@ -69,7 +70,12 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	if err != nil || len(keys) == 0 {
 		return err
 	}
-	if !s.Quiet {
+	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // the review has named the keys
+	switch {
+	case s.Quiet:
+	case s.ToDo != nil && isReviewed:
+		s.Notef("list %d removes %s of %s", list.Number+1, view.Count(len(keys), "key", "keys"), r.Name)
+	default:
 		s.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
 	}
 	return nil

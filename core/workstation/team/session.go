@@ -25,6 +25,8 @@ type SigningKey interface {
 type Session struct {
 	Printer
 	Quiet bool // only warnings are printed
+	// ToDo, if set, gets the notes on what a new list leaves for the person to do. Notes about many machines are then short.
+	ToDo  Printer
 	Dirs  operator.Dirs
 	Plane *operator.Plane
 	Key   SigningKey
@@ -41,6 +43,14 @@ type Session struct {
 	PrefersGit bool
 	// NoKeyBackup declines the key backup of a new team.
 	NoKeyBackup bool
+}
+
+// toDo returns the printer for what the person must still do.
+func (s Session) toDo() Printer {
+	if s.ToDo != nil {
+		return s.ToDo
+	}
+	return s.Printer
 }
 
 // noteToCommit prints a reminder to commit files, unless the depot carries the directory.

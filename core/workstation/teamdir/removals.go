@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 )
 
@@ -115,6 +116,25 @@ func (a *Accepted) describe(parts []part) (lines []string) {
 	}
 	slices.Sort(lines)
 	return lines
+}
+
+// FoldMachines shortens Distrust.Dropped or Distrust.Adopted, and leaves nothing out: machines with the same changes share
+// a line, such as "machine web[1-9]: address".
+func FoldMachines(lines []string) (folded []string) {
+	names := map[string][]string{} // by changes
+	for _, line := range lines {
+		subject, changes, _ := strings.Cut(line, ": ")
+		if name, isMachine := strings.CutPrefix(subject, "machine "); isMachine {
+			names[changes] = append(names[changes], name)
+		} else {
+			folded = append(folded, line)
+		}
+	}
+	for changes, machines := range names {
+		folded = append(folded, "machine "+strings.Join(nameset.Fold(machines), ", ")+": "+changes)
+	}
+	slices.Sort(folded)
+	return folded
 }
 
 // HasDecidedLabel reports whether a member has set or removed a label of a machine.

@@ -28,6 +28,8 @@ type Options struct {
 	SignKey  string
 	Batch    string // the ID of the batch; empty for a random one
 	Detach   bool   // leave the orders, and do not wait for them
+	// OnlyFailures leaves it to the caller to say which machines have succeeded or still wait.
+	OnlyFailures bool
 	// SignsOverSSH means that the command can need --sign-key without an order.
 	SignsOverSSH bool
 	// Find, if set, looks up the machines of a command without --or-order.

@@ -162,6 +162,9 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error {
 	slices.SortStableFunc(machines, func(a, b lookup.Machine) int { return nameset.Compare(a.Name, b.Name) })
 	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
+	if r.opts.OnlyFailures {
+		report = follow.NewFailureReport(r.call, machines)
+	}
 	reaching := fanout.WithSelected(ctx, machines) // one question covers all hosts
 	if !r.onlyUnlinked {
 		reaching = sudo.Quietly(reaching) // an order needs no password

@@ -38,7 +38,7 @@ func (s *watching) noteOutputStays(m batch.Member) {
 		advice = "; " + DepotStep.Sentence()
 	}
 	switch {
-	case !s.firstTime("output stays"):
+	case s.Report.OmitsSuccesses(), !s.firstTime("output stays"):
 	case s.single:
 		s.notef("fleet: the output stays on %s, because SSH does not reach it%s", m.Label(), advice)
 	default:
@@ -51,7 +51,8 @@ func (s *watching) noteMissingOutput() {
 	var firsts []*wire.MissingOutput
 	names := map[string][]string{}
 	for _, m := range s.members {
-		if m.missing == nil || m.missing.Code == codeOutputStays {
+		isUnwanted := s.Report.OmitsSuccesses() && !m.Order.Failed()
+		if m.missing == nil || m.missing.Code == codeOutputStays || isUnwanted {
 			continue
 		}
 		if names[m.missing.Code] == nil {

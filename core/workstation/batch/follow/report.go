@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +31,14 @@ func NewReport(c *command.Call, machines []lookup.Machine, prefixed, group bool)
 		layout.Redundant = routineNote
 	}
 	return fanout.NewReport(c, machines, layout)
+}
+
+// NewFailureReport is like NewReport, but prints only what belongs to failures, and each different error output once. The
+// caller says which machines have succeeded, and which still wait.
+func NewFailureReport(c *command.Call, machines []lookup.Machine) *fanout.Report {
+	quiet := *c
+	quiet.Stdout = command.NewText(io.Discard)
+	return fanout.NewReport(&quiet, machines, fanout.Layout{Prefixed: true, Group: true, Streams: true, Live: true, Successes: fanout.NoSuccesses})
 }
 
 // MachinesOf returns the machines of the members.
@@ -149,6 +158,12 @@ func (s *watching) exitStatus() int {
 }
 
 func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
+	if s.Report.OmitsSuccesses() {
+		if len(left.Failed)+len(left.NotBegun) == 0 {
+			return nil
+		}
+		left.Waiting = nil
+	}
 	submitted := false
 	retryText := "to try again"
 	retriable := len(left.NotBegun) > 0

@@ -365,3 +365,23 @@ func TestPlaneNamesPhaseOnlyIfOutputCannot(t *testing.T) {
 		})
 	}
 }
+
+func TestFailureReportPrintsOnlyFailures(t *testing.T) {
+	for exit, want := range []string{"", "m1: exit status 1\nbatch b: 1 ok, 1 failed, 1 waiting\nfailed: m1\nto try again: fleet order retry b\n"} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeFleet(wire.OrderWaitsCheck, wire.OrderWaitsCheck, wire.Absent)
+			f.end(0, 0)
+			f.end(1, exit)
+			var members []batch.Member
+			for _, o := range f.orders {
+				members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o})
+			}
+			var shown bytes.Buffer
+			c := &command.Call{Stdout: command.NewText(&shown), Stderr: command.NewText(&shown), Getenv: func(string) string { return "" }}
+			w := Watch{Plane: f, Batch: "b", Source: f, Report: NewFailureReport(c, MachinesOf(members))}
+			if err := w.Run(t.Context(), members); err == nil || shown.String() != want {
+				t.Errorf("want %q and an exit code, got %q and %v", want, shown.String(), err)
+			}
+		})
+	}
+}

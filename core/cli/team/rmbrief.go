@@ -1,0 +1,197 @@
+package team
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// At a terminal, a removal prints what has ended, and then one list of what is left to do. It fits the screen by
+// counting and folding machines. It never leaves out a failure, or a step that a person must take.
+
+func wantsBrief(c *command.Call) bool {
+	return command.IsTerminal(c.Stdout) && command.IsTerminal(c.Stderr) && !c.WantsJSON() && !cmdflags.GlobalsOf(c).Verbose
+}
+
+func (r *removeOptions) isBrief() bool { return r.left != nil }
+
+// toDo returns the call whose notes say what the person must still do. An indented note continues the one before it.
+func (r *removeOptions) toDo(c *command.Call) *command.Call {
+	if !r.isBrief() {
+		return c
+	}
+	later := *c
+	later.Stderr = command.NewText(r.left)
+	return &later
+}
+
+// printLeft prints the notes of toDo as a list. A command stays on one line, so that it can be copied.
+func (r *removeOptions) printLeft(c *command.Call) {
+	if r.left.Len() == 0 {
+		return
+	}
+	c.Notef("\nLeft to do:")
+	for note := range strings.SplitSeq(strings.TrimSuffix(r.left.String(), "\n"), "\n") {
+		if strings.HasPrefix(note, " ") {
+			c.Notef("%s", note)
+			continue
+		}
+		item := "- " + strings.TrimPrefix(note, "fleet: ")
+		text, step, hasStep := strings.Cut(item, ": fleet ")
+		if hasStep && len(item) > command.Width {
+			item = command.Wrap(text+":", "  ") + "\n  fleet " + step
+		} else {
+			item = command.Wrap(item, "  ")
+		}
+		c.Notef("%s", command.Paragraph{Text: item})
+	}
+}
+
+// machineNotes prints one note for each machine, or in brief output one note for all.
+type machineNotes struct {
+	call    *command.Call
+	format  string // has one verb, for the name
+	isBrief bool
+	names   []string
+}
+
+// perMachine returns notes whose caller must call flush.
+func (r *removeOptions) perMachine(c *command.Call, format string) *machineNotes {
+	return &machineNotes{call: c, format: format, isBrief: r.isBrief()}
+}
+
+func (n *machineNotes) add(name string) {
+	n.names = append(n.names, name)
+	if !n.isBrief {
+		n.flush()
+	}
+}
+
+func (n *machineNotes) flush() {
+	if len(n.names) == 1 {
+		n.call.Notef(n.format, n.names[0])
+	} else if len(n.names) > 1 {
+		n.call.Notef(n.format, "each of "+foldNames(n.names))
+	}
+	n.names = nil
+}
+
+// shortNames folds the names of machines that remain. If they need more than a line, it only counts them.
+func shortNames(names []string) []string {
+	folded := nameset.Fold(names)
+	if len(strings.Join(folded, ", ")) <= command.Width {
+		return folded
+	}
+	return []string{view.Count(len(names), "machine", "machines") + ", which fleet team status names"}
+}
+
+// noteRemains is like printRemains. In brief output, all keys share one note about the machines that lack the list.
+func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
+	c = r.toDo(c)
+	if !r.isBrief() {
+		printRemains(c.Stderr, remains)
+		return
+	}
+	remains.FormerKeys = slices.Clone(remains.FormerKeys)
+	remains.Unexplained = slices.Clone(remains.Unexplained)
+	var lacking []string
+	for i := range remains.FormerKeys {
+		key := &remains.FormerKeys[i]
+		lacking = slices.Concat(lacking, key.Still, key.Maybe)
+		key.Still = nil
+		key.Maybe = nil
+		key.Logins = shortNames(key.Logins)
+	}
+	for i, key := range remains.Unexplained {
+		remains.Unexplained[i].Machines = shortNames(key.Machines)
+	}
+	remains.OtherSide = shortNames(remains.OtherSide)
+	remains.OlderAgents = shortNames(remains.OlderAgents)
+	if len(lacking) > 0 {
+		lacking = slices.Compact(slices.Sorted(slices.Values(lacking)))
+		c.Notef("These machines may still accept the keys: %s", strings.Join(shortNames(lacking), ", "))
+		c.Notef("  An absent machine gets the list when it returns. To check: fleet team status")
+		c.Notef("  If such a machine has no waiting order, run: fleet team sync")
+	}
+	printRemains(c.Stderr, remains)
+}
+
+// noteWorkBriefly is like leftWork.note.
+func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
+	if len(work.waiting) > 0 {
+		c.Notef("cancelled %s with %s's work", view.Count(len(work.waiting), "waiting order", "waiting orders"), r.Name)
+	}
+	var held, stopped, unbound []string
+	for _, v := range work.versions {
+		held = append(held, v.Version.String())
+		if len(v.Checks) > 0 {
+			stopped = append(stopped, v.Version.String())
+		}
+		if len(v.Unbound) > 0 {
+			unbound = append(unbound, v.Version.String()+" on "+foldNames(v.Unbound))
+		}
+	}
+	if len(held) > 0 {
+		c.Notef("held the versions with %s's work: %s", r.Name, strings.Join(held, ", "))
+	}
+	if len(stopped) > 0 {
+		c.Notef("  the health checks of these versions stop: %s", strings.Join(stopped, ", "))
+	}
+	if len(unbound) > 0 {
+		r.toDo(c).Notef("Older agents keep running these health checks until you publish the next version: %s", strings.Join(unbound, ", "))
+	}
+	byBatch := map[string][]string{}
+	for _, o := range work.running {
+		batch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
+		byBatch[batch] = append(byBatch[batch], view.OrderName(o))
+	}
+	for _, name := range slices.Sorted(maps.Keys(byBatch)) {
+		orders := byBatch[name]
+		if len(orders) == 1 {
+			name = orders[0]
+		}
+		// The person learns of this at once too, because the rest of the removal can take a minute.
+		c.Notef("%s's work still runs on %s: %s", r.Name, view.Count(len(orders), "machine", "machines"), name)
+		r.toDo(c).Notef("End %s's running work: fleet order cancel --running %s", r.Name, command.Quote(name))
+	}
+}
+
+// noteHeldBriefly says how the releases with the member's work can go on.
+func (r *removeOptions) noteHeldBriefly(c *command.Call, releases []string) {
+	if len(releases) == 0 {
+		return
+	}
+	c = r.toDo(c)
+	names := strings.Join(releases, ", ")
+	if r.Distrust {
+		c.Notef("Publish a new version of %s for all machines with fleet run. Give it new secrets, because a thief may know the old ones.", names)
+		return
+	}
+	c.Notef("Publish a new version of %s, or if you trust %s's work, run:", names, r.Name)
+	for _, name := range releases {
+		c.Notef("  fleet release keep %s", name)
+	}
+}
+
+// noteLeftBriefly says what fleet cannot end.
+func (r *removeOptions) noteLeftBriefly(c *command.Call, v *teamdir.View, wasConfined bool) {
+	c = r.toDo(c)
+	if commit := strings.TrimSpace(commitFirst(v)); commit != "" {
+		c.Notef("%s", commit)
+	}
+	if wasConfined {
+		c.Notef("Check what %s's commands have changed on the machines, because fleet does not undo it.", r.Name)
+		return
+	}
+	c.Notef("End %s's open SSH connections. This command ends everybody's:", r.Name)
+	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
+	c.Notef("Change the secrets that %s knew. Look for accounts, programs and keys in authorized_keys that %[1]s may have left on the machines.", r.Name)
+}
