@@ -32,4 +32,12 @@ func TestTerminalShowsProgressLabelsAndNextStep(t *testing.T) {
 
 	shown("fleet order dismiss answer", "run", "--all", "--id", "answer", "--", "false")
 	w.must("fleet", "order", "dismiss", "answer")
+
+	key, _ := w.newKey("colleague")
+	w.must("fleet", "team", "init", t.TempDir()+"/team")
+	w.must("fleet", "team", "add", "mo", "--key", key+".pub")
+	w.must("fleet", "team", "sync")
+	if screen := shown("Left to do:", "team", "rm", "mo"); !strings.Contains(screen, "gave the new list to 1 machine") || strings.Contains(screen, "box: ") {
+		t.Errorf("want a count in place of each machine's result: %q", screen)
+	}
 }
