@@ -1,25 +1,27 @@
 #!/bin/sh
-# Generates the Go code from the .proto files. With --check, it changes nothing and
-# fails if the committed code is outdated, or if a .proto file is incompatible with
-# released.binpb. That file contains the released protocols. A release that adds
-# fields updates it with `generate.sh --release`.
+# Generates the Go code from the .proto files. It fails if a .proto file is incompatible with released.binpb, which
+# contains the released protocols. A release that adds fields updates that file with `generate.sh --release`.
+#
+# Compiling buf takes minutes. A successful run therefore writes the checksums of its input and output to generated.sum,
+# and `generate.sh --check` only verifies that none of these files has changed since.
 set -eu
 cd "$(dirname "$0")"
 buf() { go tool -modfile=../../.ci/tools.mod buf "$@"; }
+checksums() {
+	grep -E 'bufbuild/buf v|protoc-gen-go-grpc v|google.golang.org/protobuf v' ../../.ci/tools.mod | awk '{print $1, $2}'
+	find buf.yaml buf.gen.yaml released.binpb fleet -type f | LC_ALL=C sort | xargs sha256sum
+}
+if [ "${1-}" = --check ]; then
+	if ! checksums | diff generated.sum - >&2; then
+		echo "plugins/proto has changed since its code was generated: run plugins/proto/generate.sh" >&2
+		exit 1
+	fi
+	exit
+fi
 buf lint
 buf breaking --against released.binpb
 if [ "${1-}" = --release ]; then
-	exec go tool -modfile=../../.ci/tools.mod buf build --exclude-source-info --as-file-descriptor-set -o released.binpb
+	buf build --exclude-source-info --as-file-descriptor-set -o released.binpb
 fi
-if [ "${1-}" != --check ]; then
-	exec go tool -modfile=../../.ci/tools.mod buf generate
-fi
-out=$(mktemp -d)
-trap 'rm -rf "$out"' EXIT
-buf generate --output "$out"
-(cd "$out" && find . -name '*.go') | while read -r f; do
-	if ! cmp -s "$out/$f" "$f"; then
-		echo "plugins/proto/$f is not what the protos give: run plugins/proto/generate.sh" >&2
-		exit 1
-	fi
-done
+buf generate
+checksums >generated.sum

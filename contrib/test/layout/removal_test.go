@@ -18,7 +18,7 @@ func TestProgramsRemoveTreesOnlyWithRmtree(t *testing.T) {
 		files, _ := filepath.Glob(filepath.Join(p.Dir, "*.go"))
 		scripts, _ := filepath.Glob(filepath.Join(p.Dir, "*.sh"))
 		for _, file := range append(files, scripts...) {
-			if strings.HasSuffix(file, "_test.go") || filepath.Base(file) == "generate.sh" {
+			if strings.HasSuffix(file, "_test.go") {
 				continue
 			}
 			text, err := os.ReadFile(file)
