@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -109,10 +110,15 @@ func (team sudoTeam) firstInstallsAndLeaves() {
 
 func (team sudoTeam) secondConfirmsHosts() {
 	mo := team.mo.withAskpass(sudoPassword)
-	for range 2 {
-		mo.shows("[] root", "run", "web", "--", "sh", "-c", `echo "[$SUDO_USER] $USER"`)
-	}
-	mo.wantSudoLines(1, "mo : ", team.web)
+	run := func() { mo.shows("[] root", "run", "web", "--", "sh", "-c", `echo "[$SUDO_USER] $USER"`) }
+	// A run gives up a slow SSH connection before it has reached sudo.
+	mo.poll("a run that sudo refuses", func() error {
+		run()
+		return exec.Command("sh", "-c", `find "$0" -path '*/refused-logins/*' | grep -q .`, mo.dir+"/mo").Run()
+	})
+	mo.sh(team.web, "root", "grep -q 'mo : ' /var/log/sudo.log && : >/var/log/sudo.log")
+	run()
+	mo.wantSudoLines(0, "mo : ", team.web)
 	if prompts := mo.readFile("prompts"); prompts != "" {
 		mo.t.Errorf("fleet run has asked: %s", prompts)
 	}

@@ -93,7 +93,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
-		err = l.awaitReady(ctx, agent)
+		err = awaitReady(ctx, agent, l.needsSSH(one))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,10 +112,12 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 // refusalCountsFor is how long the depot replaces SSH after a refused login, unless another command logs in before.
 const refusalCountsFor = 24 * time.Hour
 
+// needsSSH reports whether no depot has the machine's output.
+func (l *Links) needsSSH(one *fanout.One) bool { return l.OnlyWay || l.NoUpload[one.ID] }
+
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *Links) checkWorthTrying(one *fanout.One) error {
-	needsSSH := l.OnlyWay || l.NoUpload[one.ID]
-	if one.Link == nil || (needsSSH && !one.Link.Sudo()) { // each failed sudo can send mail to root
+	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
 		return nil
 	}
 	p, err := factory.Of(one.Call).Plane()
@@ -134,9 +136,9 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 }
 
 // awaitReady waits until the agent is connected. It closes the agent if that fails.
-func (l *Links) awaitReady(ctx context.Context, agent *reach.Agent) error {
+func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 	limit := connectWithin
-	if l.OnlyWay {
+	if isOnlyWay {
 		limit = onlyWayWithin
 	}
 	within, cancel := context.WithTimeout(ctx, limit)
