@@ -133,7 +133,7 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 		}
 		if err == nil || steps.UnknownAtPlane(err) {
 			if f.Code == "service_failed" {
-				return steps.AddHint(cause, "the service stays on the machine; to remove it, run: "+op.inst.UninstallCommand(op.inst.Scope))
+				return steps.AddHint(cause, "the service stays on the machine; to remove it, run: "+op.inst.UninstallCommand(op.inst.Scope, ""))
 			}
 			return cause
 		}

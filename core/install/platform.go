@@ -114,7 +114,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	}
 	note, err := inst.JoinHome(ctx, host.places.Others)
 	if len(all) == 1 && all[0].scope != inst.Scope && host.places.Rival == "" {
-		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.UninstallCommand(all[0].scope))
+		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
 	}
 	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.Facts, inst.Scope, inst.ManagerName(), note), err
 }

@@ -184,7 +184,7 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	if err := opts.check(names); err != nil {
 		return err
 	}
-	labels, err := opts.identity.parseLabels()
+	labels, err := opts.identity.parseLabels(c)
 	if err != nil {
 		return err
 	}

@@ -87,7 +87,7 @@ func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call
 	if err := opts.check(); err != nil {
 		return err
 	}
-	labels, err := opts.identity.parseLabels()
+	labels, err := opts.identity.parseLabels(c)
 	if err != nil {
 		return err
 	}

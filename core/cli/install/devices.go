@@ -140,7 +140,7 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 	columns := make([]string, len(header))
 	for i, heading := range header {
 		columns[i] = deviceColumn(heading)
-		noteCapitals(columns[i], notef)
+		noteOddLabel(columns[i], notef)
 		switch column := columns[i]; {
 		case column == "" && strings.TrimSpace(heading) != "":
 			notef("the column %q is ignored; for a label, name it label.KEY", heading)

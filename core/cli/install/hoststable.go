@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // This file reads hosts from a CSV file with a header, as spreadsheets save it.
@@ -63,9 +64,14 @@ func openTable(text []byte) (*csv.Reader, []string) {
 	return nil, nil
 }
 
-// noteCapitals warns of a heading such as LABEL.ROLE. Headings ignore case, but the keys of labels do not.
-func noteCapitals(column string, notef func(string, ...any)) {
-	if key, isLabel := strings.CutPrefix(column, "label."); isLabel && key != strings.ToLower(key) {
+// noteOddLabel warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of labels do not.
+func noteOddLabel(column string, notef func(string, ...any)) {
+	key, isLabel := strings.CutPrefix(column, "label.")
+	if !isLabel {
+		return
+	}
+	naming.WarnOfUnknownLabel(key, notef)
+	if key != strings.ToLower(key) {
 		notef("warning: the label %s has capital letters, so -l %[2]s=… does not select it; to change that, name the column label.%[2]s", key, strings.ToLower(key))
 	}
 }
@@ -82,7 +88,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 	columns := make([]string, len(header))
 	for i, heading := range header {
 		columns[i] = tableColumn(heading)
-		noteCapitals(columns[i], c.Notef)
+		noteOddLabel(columns[i], c.Notef)
 		switch {
 		case columns[i] == "" && strings.TrimSpace(heading) != "":
 			c.Notef("the column %q is ignored; for a label, name it label.KEY", heading)

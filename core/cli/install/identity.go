@@ -28,13 +28,14 @@ func (o *identityOptions) labelFlag() command.Flag {
 	return command.Strings(&o.labels, "label", "label `K=V`; may be given more than once")
 }
 
-func (o *identityOptions) parseLabels() (map[string]string, error) {
+func (o *identityOptions) parseLabels(c *command.Call) (map[string]string, error) {
 	out := map[string]string{}
 	for _, a := range o.labels {
 		k, v, ok := strings.Cut(a, "=")
 		if !ok || wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
 			return nil, fault.Usagef("label %q is not KEY=VALUE", a)
 		}
+		naming.WarnOfUnknownLabel(k, c.Notef)
 		out[k] = v
 	}
 	if err := checkNaming("", out); err != nil {

@@ -65,8 +65,9 @@ The script then begins with fleet login URL --key FILE, which asks nothing.
 
 ` + releasing.CatchUpHelp + `
 
---replace moves a machine from another plane to this one. It also deletes your old machine
+--replace moves a machine from another plane to this one. It also deletes an absent machine
 of the same name, such as that of a reinstalled server, and gives its labels to the new one.
+In a team, that can be a colleague's machine.
 On a terminal, fleet asks first, except with --yes, --json or --hosts.
 
 fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
@@ -142,7 +143,7 @@ func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 	if o.Proxy, err = opts.proxy.Read(c, false); err != nil {
 		return o, err
 	}
-	if o.Labels, err = opts.identity.parseLabels(); err != nil {
+	if o.Labels, err = opts.identity.parseLabels(c); err != nil {
 		return o, err
 	}
 	if opts.signersFile != "" {

@@ -71,6 +71,9 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	catchUp.DryRun = selection.DryRun
 	defer l.noteWaiting(ctx, c, machines)
 	if selection.DryRun {
+		if err := checkMayLabel(c, plane); err != nil {
+			return err
+		}
 		for _, m := range machines {
 			catchUp.Add(m.ID)
 		}
@@ -82,6 +85,17 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
 	offerErr := teamcall.OfferLabels(ctx, c, plane, l.earlier, !selection.Confirmed)
 	return cmp.Or(labelErr, offerErr)
+}
+
+// checkMayLabel lets a dry run fail where the plane would refuse the real one.
+func checkMayLabel(c *command.Call, plane *operator.Plane) error {
+	switch {
+	case factory.Of(c).Identity.HasToken():
+		return fault.New(fault.Refused, wire.CodeForbidden, "a token cannot change labels")
+	case plane.Login().HasLimitedKey():
+		return fault.New(fault.Refused, wire.CodeForbidden, "your key is limited, and cannot change labels")
+	}
+	return nil
 }
 
 // labelling is one run of fleet label.

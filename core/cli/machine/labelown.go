@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
@@ -33,9 +32,7 @@ func checkOwnLabels(c *command.Call, plane *operator.Plane, req wire.LabelReques
 				return err
 			}
 		}
-		if strings.HasPrefix(key, "fleet.") && !slices.Contains(naming.OwnLabels, key) {
-			c.Notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(naming.OwnLabels, ", "))
-		}
+		naming.WarnOfUnknownLabel(key, c.Notef)
 	}
 	return nil
 }

@@ -113,7 +113,7 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if opts.machineSet {
-		if filter.Machine, err = batch.OrderMachine(ctx, finder.Plane, finder.Client, opts.machine); err != nil {
+		if filter.Machine, err = finder.OrderMachine(ctx, opts.machine); err != nil {
 			return err
 		}
 	}

@@ -188,8 +188,12 @@ func AskSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope
 // InstallCommand returns the `fleet install` command line for this host, for use in hints.
 func (inst *Installation) InstallCommand() string { return inst.Conn.Destination().Command("install") }
 
-// UninstallCommand returns the `fleet uninstall` command line for this host and scope, for use in hints.
-func (inst *Installation) UninstallCommand(scope string) string {
+// UninstallCommand returns the `fleet uninstall` command line for this host and scope, for use in hints. With the ID of a
+// machine, the command cannot remove a later installation.
+func (inst *Installation) UninstallCommand(scope, machine string) string {
+	if wire.IsMachineID(machine) {
+		return inst.Conn.Destination().Command("uninstall", "--scope", scope, "--only-id", machine)
+	}
 	return inst.Conn.Destination().Command("uninstall", "--scope", scope)
 }
 

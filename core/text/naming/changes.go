@@ -22,6 +22,13 @@ const FreezeAll = "all"
 // OwnLabels has the keys with the prefix "fleet." that mean something.
 var OwnLabels = []string{FreezeLabel, IntervalLabel, SilenceLabel, WindowLabel}
 
+// WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
+func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
+	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) {
+		notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(OwnLabels, ", "))
+	}
+}
+
 // Window returns the window in WindowLabel. It is zero without that label.
 func Window(labels map[string]string) (wire.DailyWindow, error) {
 	value, has := labels[WindowLabel]

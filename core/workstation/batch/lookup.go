@@ -209,7 +209,7 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 // OnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
 // order with this ID.
 func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord, error) {
-	machine, err := OrderMachine(ctx, f.Plane, f.Client, ref.Machine)
+	machine, err := f.OrderMachine(ctx, ref.Machine)
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}

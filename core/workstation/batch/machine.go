@@ -12,12 +12,15 @@ import (
 )
 
 // OrderMachine resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
-// which would fail for a deleted machine.
-func OrderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (string, error) {
+// which would fail for a deleted machine. For a prefix, it prints the full name.
+func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) {
 	if wire.IsMachineID(word) {
 		return word, nil
 	}
-	m, err := machineForOrders(ctx, p, client, word)
+	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
+	if err == nil && word != m.Name {
+		f.Progress.Notef("fleet: %s stands for %s", word, m.Label())
+	}
 	return m.ID, err
 }
 

@@ -54,6 +54,9 @@ func New(c *command.Call) *Factory {
 	f.Dirs.Job = f.Identity.Job
 	if job := f.Identity.Job; job != nil {
 		f.globals.TeamPin = cmp.Or(f.globals.TeamPin, string(job.TeamPin))
+		if job.Directory != nil && !f.globals.PlaneGiven { // the team's directory names the plane, and config.toml is the person's
+			f.globals.Plane = ""
+		}
 	}
 	f.Sudo = &sudo.Keeper{Person: sudo.Prompter{Call: c}, Dirs: f.Dirs}
 	return f

@@ -45,6 +45,7 @@ func failedPhase(o wire.OrderRecord) string {
 // WaitStep explains one element of wire.OrderRecord.WaitsFor, with the command that leads to its remedy. "machine" names
 // the order's machine in that command.
 func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
+	itsBatch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 	switch reason {
 	case wire.OrderWaitsCheck:
 		return remedy.Look("nothing holds the order; the machine fetches it after its next check")
@@ -52,10 +53,14 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Look("other sessions, such as a forgotten shell, must end first; fleet kill ends one; to list them", "sessions", machine, "--running")
 	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
 		return remedy.Look("another order must end first; to see it", "order", "ls", "--machine", machine)
-	case wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent:
-		return remedy.Look("other machines of the batch must finish first; to see them", "order", "show", o.Submitter+":"+cmp.Or(o.Batch, o.ID))
-	case wire.OrderNotBefore, wire.OrderOutsideWindow:
-		return remedy.Look("the time for the order has not come")
+	case wire.OrderWaitsCanary, wire.OrderWaitsPlace:
+		return remedy.Look("other machines of the batch must finish first; to see them", "order", "show", itsBatch)
+	case wire.OrderWaitsSilent:
+		return remedy.Look("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)
+	case wire.OrderNotBefore:
+		return remedy.Look("the order's start time has not come")
+	case wire.OrderOutsideWindow:
+		return remedy.Look("the order starts in its maintenance window, " + o.Window.String())
 	case wire.Absent, wire.Never, wire.LifecycleStopped, wire.OrderWaitsBoot, wire.OrderShuttingDown:
 		return remedy.Look("the order starts when the machine is back; for its state", "show", machine)
 	case wire.CodeDraining:
