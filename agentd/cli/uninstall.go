@@ -96,7 +96,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 	return c.Show(doc, err, func() error {
 		c.Stdout.Println(words)
 		noteTeamLogins(c, authorizedkeys.Path(account.Current(ctx).Home))
-		if machine != "" {
+		if machine != "" && !asOrder { // the sender of an order deletes the machine
 			c.Notef("unless this disk is a copy of a machine that still runs, delete the machine at the plane from your own computer: fleet delete %s", machine)
 		}
 		return nil

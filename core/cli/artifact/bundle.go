@@ -117,8 +117,12 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if err != nil {
 		return err
 	}
+	replaces := operator.Exists(out)
 	if err := durable.WriteFile(out, content, mode); err != nil {
 		return fmt.Errorf("cannot write the bundle: %w", err)
+	}
+	if replaces && !c.WantsJSON() {
+		c.Notef("replaced the earlier %s", out)
 	}
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}

@@ -223,7 +223,13 @@ func (a *approval) confirm(ctx context.Context) error {
 	}
 	c.Notef("These machines wait. Anybody who has the image can claim a serial number.")
 	for _, one := range a.choices {
-		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), view.Pairs(one.labels))
+		given := maps.Clone(one.labels)
+		delete(given, labelSerial)
+		delete(given, naming.UnconfirmedLabel)
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), view.Pairs(given))
+	}
+	if !a.catchUp.WithEach {
+		c.Notef("They get no secrets, unless you are sure of them and add --with-each.")
 	}
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")

@@ -142,10 +142,28 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 	if err == nil {
 		n.retireOld(ctx, plane)
 		plane.Call.Notef("the old %s is now named %s; to delete it, run: fleet delete %s", n.name, aside, n.old)
+		n.noteLimitedKeys(plane)
 	} else if _, undoErr := ask.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)
 	}
 	return id, err
+}
+
+// noteLimitedKeys names the keys that --on has limited to the old machine. Their rights do not move to the new one.
+func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
+	address, err := plane.Plane.Machines().Address(n.old)
+	if err != nil || address.Value == "" || plane.Plane.Team() == nil {
+		return
+	}
+	var people []string
+	for _, key := range plane.Plane.Team().List.Keys() {
+		if key.Limits != nil && len(key.Limits.On) > 0 && key.CountsOn(address.Value) {
+			people = append(people, key.Comment)
+		}
+	}
+	if len(people) > 0 {
+		plane.Call.Notef("the rights of %s on %s do not move to the new machine; to see how to give them: fleet team status", view.Names(slices.Compact(people)), n.name)
+	}
 }
 
 // retireOld takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a

@@ -186,6 +186,7 @@ const hintedCopies = 3
 // nextSteps returns the commands that approve the first of these copies. Anybody with the image can claim a serial number,
 // so each line names the condition.
 func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
+	hasExample := false // the command is the same for all new machines
 	for _, one := range w.copies {
 		code := one.Code().Reveal()
 		if one.retired || len(lines) == hintedCopies || !slices.ContainsFunc(among, func(d copyDoc) bool { return d.Code == code }) {
@@ -194,8 +195,9 @@ func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
 		if old := w.used[serialKey(one.Serial)]; old != "" && one.begun == nil {
 			lines = append(lines, "if "+old+" was flashed again, and its own screen shows this code: "+
 				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
-		} else {
-			lines = append(lines, "if your machine's own screen shows this code, choose its name: fleet approve "+code+" --name NAME")
+		} else if !hasExample {
+			hasExample = true
+			lines = append(lines, "if its screen shows this code: fleet approve "+code+" --name NAME")
 		}
 	}
 	return lines

@@ -35,6 +35,7 @@ func deleteCommand() *command.Command {
 		Help: `The machine's credential stops working at once, and fleet removes its link on this
 computer. With its next check, the agent learns that the machine is deleted, and stops
 checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
+The machine's history is deleted too; to keep it, first run fleet events MACHINE -o csv.
 
 At a terminal, fleet asks before it deletes a present machine that has no link, unless you
 give --yes.
@@ -128,6 +129,7 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 	}
 	c.Notef("present, and without an SSH link on this computer: %s", view.Names(names))
 	c.Notef("a deleted machine takes no more orders, so somebody may have to go there to let it join again")
+	c.Notef("its events are deleted too, and its disk keeps your files and secrets")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
 		c.Notef("to remove its agent too, answer no and run: %s", command.Quote("fleet", "uninstall", machines[0].ID, "--or-order"))
 	}

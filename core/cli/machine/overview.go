@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -48,10 +50,11 @@ team, its releases and the depot.`,
 	}
 }
 
-// OrGreeting turns a bare "fleet" into "fleet overview --greet". It returns other command lines unchanged.
+// OrGreeting turns a bare "fleet", also with --plane, into "fleet overview --greet". It returns other command lines unchanged.
 func OrGreeting(args []string) []string {
-	if len(args) == 1 {
-		return []string{args[0], "overview", "--greet"}
+	hasOnlyPlane := (len(args) == 3 && args[1] == "--plane") || (len(args) == 2 && strings.HasPrefix(args[1], "--plane="))
+	if len(args) == 1 || hasOnlyPlane {
+		return slices.Concat(args, []string{"overview", "--greet"})
 	}
 	return args
 }

@@ -51,7 +51,7 @@ func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) err
 		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was left (%s): %w", wire.OrderNotAllowed, err).
 			WithSteps(
 				allowed,
-				remedy.Fix("if fleet signers add has given your key more on a machine, add --detach"),
+				remedy.Fix("if a machine allows your key more than the team does, add --detach to skip this check"),
 			)
 	}
 	return nil

@@ -100,7 +100,7 @@ func useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *
 	case !chosen:
 		c.Notef("your team keeps its depot; to change that, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))
 	case earlier != nil && earlier.URL != invited.Depot && p.Team() == nil:
-		c.Stdout.Printf("using the depot %s in place of %s\n", invited.Depot, earlier.URL)
+		c.Stdout.Printf("using the depot %s in place of %s; your teams keep their own depots\n", invited.Depot, earlier.URL)
 	default:
 		c.Stdout.Printf("using the depot %s\n", invited.Depot)
 	}

@@ -121,7 +121,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	if err != nil {
 		return err
 	}
-	r.call.Notef("giving the machines list %d", r.plane.Team().List.Number)
+	r.call.Notef("sending the team's new list of keys to the machines")
 	err = opts.RunOnAll(ctx, e, r.plane)
 	e.Close()
 	if err == nil || onlyWaits(err) {

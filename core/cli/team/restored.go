@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
@@ -66,7 +67,7 @@ func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
 	asNotes := *r.call
 	asNotes.Stdout = r.call.Stderr
 	asNotes.JSON = false
-	r.call.Notef("giving the machines the team's keys, over SSH or by order:")
+	r.call.Notef("sending the team's list of keys to the machines, over SSH or by order")
 	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *command.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
 	if err := sync(ctx, &asNotes); err != nil && fault.Of(err).Exit != fault.NotYet {
 		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run:")
@@ -112,6 +113,9 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 		return err
 	}
 	f := factory.Of(r.call)
+	if url := r.invited.Servers.Plane; !cmdflags.GlobalsOf(r.call).PlaneGiven && slices.Contains(f.Dirs.KnownPlanes(), url) {
+		f.SelectPlane(url) // the last login may have been to another plane
+	}
 	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Fix("the invitation of a restore needs a computer that has used the team")).AddSteps(remedy.FromText(wire.RestoredHint)...)

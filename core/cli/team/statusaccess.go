@@ -3,6 +3,7 @@ package team
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -46,6 +48,12 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 			role, count = "unlisted "+a.Role, "-"
 		}
 		rows = append(rows, []string{cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May})
+	}
+	if !c.Fits(rows) && !cmdflags.GlobalsOf(c).Verbose {
+		for i, row := range rows {
+			rows[i] = slices.Delete(row, 2, 5)
+		}
+		defer c.Notef("-v adds the computers, the keys and the roles at the plane")
 	}
 	if err := c.Table(rows); err != nil {
 		return err

@@ -123,7 +123,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 // deletion names the machine by its ID, because a later machine can get the same name.
 func deletion(name, id, who string) remedy.Step {
 	return remedy.Remove("if "+name+" is gone for good", "delete", id).By(who).
-		Destroying("its labels, its waiting orders and its access; to return, it must join again")
+		Destroying("its labels, its events, its waiting orders and its access; to return, it must join again")
 }
 
 // furtherSilence is how many more days the advice lets a machine be away. After them, it needs attention again.
@@ -232,7 +232,7 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 			return steps
 		}
 	}
-	return append(steps, remedy.Fix("mend what the check reports; its next success ends the warning").By(m.who))
+	return append(steps, remedy.Fix("fix the fault that the check reports; the warning ends when the check passes").By(m.who))
 }
 
 func isUnhealthy(m release.MachineSummary) bool { return m.State == standing.Unhealthy || m.FailsCheck }

@@ -192,6 +192,9 @@ func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operato
 	if err != nil {
 		return nil, err
 	}
+	if p.Login().HasLimitedKey() && c.Interactive() { // a script gets the depot's own refusal
+		return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot connect to %s", machine.Label()).WithHint(operator.LimitedKeyHint)
+	}
 	if err := m.openClient(c); err != nil {
 		return nil, err
 	}

@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // repetition is what fleet does if a command line gives the latest version again.
@@ -80,8 +83,23 @@ func (s *sender) planMissingOrders(ctx context.Context, r *Release, repeat repet
 	}
 	plan := &Plan{Version: repeat.version.Mark()}
 	plan.addBatch(ready)
+	plan.Warnings = append(plan.Warnings, repeat.windowWarnings()...)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.sendRepetition(ctx, r, repeat, ready) }
 	return plan, nil
+}
+
+// windowWarnings says if the command's --window does not reach the orders that wait already.
+func (repeat repetition) windowWarnings() []string {
+	v := repeat.version
+	unchanged := keep(repeat.waiting, func(m *machine) bool {
+		o := m.orderFor(v)
+		return o.ClaimedAt == nil && o.Window != v.body.Work.Window
+	})
+	if !repeat.windowChosen || len(unchanged) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("warning: --window does not change the waiting orders of %s; first run: fleet order cancel %s",
+		view.Names(labelsOf(unchanged)), printable.Shell(v.Submitter+":"+v.batchID()))}
 }
 
 func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetition, ready *prepared) (Sent, error) {

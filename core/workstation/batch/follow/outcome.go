@@ -144,7 +144,7 @@ func delayWords(reason string) string {
 	case wire.OrderWaitsCanary:
 		return "the other machines wait until the canaries have succeeded"
 	case wire.OrderWaitsPlace:
-		return "the other machines wait for a place in the batch; --parallel sets how many run at once"
+		return "the other machines wait for their turn; --parallel and --max-failed limit how many run at once"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
 	case wire.OrderWaitsRelease:
@@ -154,7 +154,7 @@ func delayWords(reason string) string {
 	case wire.AwaitsBoot, wire.OrderWaitsBoot, wire.OrderShuttingDown:
 		return "waiting for the machine to return from a shutdown"
 	case wire.AwaitsCheck:
-		return "a canary counts when its machine shows that it still runs"
+		return "waiting for the canary's next check, which shows that it is still online"
 	case wire.CodeClockSkew:
 		return "the machine's clock is wrong; fleet show prints the command that sets it"
 	case wire.OrderNotProbed:

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -40,9 +41,11 @@ func Follow(ctx context.Context, client *ordering.Client, book *release.Book, se
 	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
 
+// noteExpiry says when the orders expire. That is weeks away, so a terminal shows it only with -v.
 func noteExpiry(c *command.Call, sent release.Sent) {
 	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
-	if i >= 0 && !c.WantsJSON() {
+	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
+	if i >= 0 && !c.WantsJSON() && !isDetail {
 		c.Notef("the orders wait until %s; after that, fleet release sync leaves new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
 	}
 }
