@@ -1,10 +1,5 @@
 package command
 
-import (
-	"strings"
-	"unicode/utf8"
-)
-
 // ListFlags returns the flags of a command that prints a list: --json, --jsonl and --no-header.
 func ListFlags() Flags { return JSONFlags(true).With(NoHeaderFlag()) }
 
@@ -22,21 +17,6 @@ func PrintList[Document, Item any](c *Call, doc Document, items []Item) error {
 		}
 	}
 	return nil
-}
-
-// Fits reports whether Table would print no line that is wider than the terminal. Everything fits into a pipe, and into a
-// terminal that does not know its size.
-func (c *Call) Fits(rows [][]string) bool {
-	width := TerminalWidth(c.Stdout)
-	if width <= 1 {
-		return true
-	}
-	for line := range strings.Lines(align(rows)) {
-		if utf8.RuneCountInString(strings.TrimRight(line, " \n")) > width {
-			return false
-		}
-	}
-	return true
 }
 
 // Table prints rows as aligned columns on standard output. The first row is the header.

@@ -85,11 +85,6 @@ const MaxColumn = 512
 
 // Columns prints rows as aligned columns, and escapes control characters in the cells.
 func (t *Text) Columns(rows [][]string) error {
-	_, err := t.print(align(rows))
-	return err
-}
-
-func align(rows [][]string) string {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 8, 2, ' ', 0)
 	for _, cells := range rows {
@@ -105,7 +100,8 @@ func align(rows [][]string) string {
 		io.WriteString(w, "\n")
 	}
 	w.Flush() // a Builder does not fail
-	return table.String()
+	_, err := t.print(table.String())
+	return err
 }
 
 // Lines returns a writer for the output of another program. See printable.Lines.

@@ -225,6 +225,8 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.must("fleet", "exec", "web", "--", "true")
 	w.wantSudoLines(0, "mo : ", h)
 
+	w.removalEndsConnections(h)
+
 	w.sh(h, "root", "rm /etc/sudoers.d/mo")
 	refused := w.atTerminal("--no-mux", "exec", "web", "--", "true")
 	w.screen(&refused.screen, "sudo password of")
@@ -232,6 +234,22 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	if exit := <-refused.exit; exit != 255 || !strings.Contains(refused.screen.String(), "cannot use sudo") {
 		t.Errorf("exit %d after a refusal by sudo: %s", exit, refused.screen.String())
 	}
+}
+
+// removalEndsConnections runs the hint of a removal as printed, while mo has a connection through sudo.
+func (w *world) removalEndsConnections(h *lab.Host) {
+	w.t.Helper()
+	connection := strings.TrimSpace(w.sh(h, "root", "pgrep -o -u mo -f '^sshd.*@'"))
+	w.must("fleet", "team", "add", "ira", "--key", w.newComputer("ira").key+".pub")
+	said := w.run("fleet", "team", "rm", "ira", "--yes").String()
+	hint := regexp.MustCompile(`fleet run --all -- sh -c 'pkill .*`).FindString(said)
+	if hint == "" || !strings.Contains(said, "Remove ira's accounts or sudo rules") {
+		w.t.Fatalf("the removal does not say what is left: %s", said)
+	}
+	shell := *w
+	shell.bin = "/bin"
+	shell.must("sh", "-c", hint)
+	w.nothing(h, "root", "ps -o pid= -p "+connection)
 }
 
 func TestReleasedProgramsMeetLinkThroughSudo(t *testing.T) {

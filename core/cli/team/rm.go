@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -143,6 +145,9 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	if workErr != nil && planeErr == nil { // no failure, because a machine refuses such work once it has the list
 		opts.toDo(c).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
 	}
+	if !wasConfined {
+		opts.noteSudo(c, p)
+	}
 	noteLeft(c, p.Team(), opts, wasConfined)
 	var waits *command.Exit
 	if errors.As(syncErr, &waits) && waits.Status == fault.NotYet && reportErr == nil {
@@ -183,9 +188,16 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 		AddSteps(remedy.Remove("without --since", words...).Destroying("that member's access"))
 }
 
-// disconnectScript ends the account's SSH connections. Only the process of a connection has "@" in its title. fleet's
-// sessions survive that.
-const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
+// disconnectScript ends the SSH connections that the agent's account may end. For root these are everybody's, so they include
+// those that have passed sudo. Only the process of a connection has "@" in its title. fleet's sessions survive that.
+const disconnectScript = `pkill -f "^sshd(-session)?: .*@" 2>/dev/null; [ $? -le 1 ]`
+
+// noteSudo says that a removal does not end a person's own logins on servers with root's agent.
+func (r *removeOptions) noteSudo(c *command.Call, p *operator.Plane) {
+	if slices.ContainsFunc(ask.KnownLinks(p), operator.Link.Sudo) {
+		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s is still root there, also with fleet exec.", r.Name)
+	}
+}
 
 // isConfined reports whether a member has keys, and none of them may run everything.
 func isConfined(v *teamdir.View, name string) bool {
