@@ -213,6 +213,7 @@ func (team *teamOfThree) changesReachColleagues() {
 	fingerprint := strings.Fields(dana.sh(team.web, "root", `ssh-keygen -lf "$(sshd -T | sed -n 's/^hostkey \(.*ed25519.*\)/\1/p').pub"`))[1]
 	dana.awaitSSHD(team.web, "22")
 	ira.fails(255, "host key changed", "exec", "www", "--", "true")
+	ira.answers("has changed", "no", 6, "trust", "www")
 	ira.must("fleet", "trust", "www", "--fingerprint", fingerprint)
 	ira.push()
 	mo.pull()

@@ -124,7 +124,15 @@ func trustHost(ctx context.Context, e *env.Env, h factory.HostArgument, by ssh.C
 	if ok, err := hostkey.Check(place, old, peer.Key); ok && err == nil {
 		return trusted(e, peer, "already pinned")
 	}
-	how, err := connector.Decide(ctx, peer.SeenKey(), by)
+	seen := peer.SeenKey()
+	pins, err := e.Pins.Pins(place)
+	if err != nil {
+		return err
+	}
+	if _, differs := hostkey.Check(place, pins, peer.Key); differs != nil {
+		seen.Replaces = pins
+	}
+	how, err := connector.Decide(ctx, seen, by)
 	if err != nil {
 		return err
 	}

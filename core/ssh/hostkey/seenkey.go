@@ -23,6 +23,8 @@ type SeenKey struct {
 	Jump bool
 	// Unchanged means that the route has no pin, and that the key is pinned for the same host on another route.
 	Unchanged bool
+	// Replaces has the pins that the key would replace.
+	Replaces []Pin
 	// Args are the arguments that select this server in a `fleet trust` command.
 	Args []string
 }

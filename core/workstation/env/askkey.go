@@ -20,7 +20,11 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		if m.Jump {
 			what = "jump host "
 		}
-		c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
+		if len(m.Replaces) == 0 {
+			c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
+		} else {
+			warnOfChangedKey(c, m)
+		}
 		for _, e := range m.Evidence {
 			c.Stderr.Plain().Printf("  %s\n", e)
 		}
@@ -40,4 +44,13 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		}
 		return false, ctx.Err()
 	}
+}
+
+func warnOfChangedKey(c *command.Call, m hostkey.SeenKey) {
+	out := c.Stderr.Plain()
+	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, somebody may be intercepting your connection.\n", m.Place)
+	for _, pin := range m.Replaces {
+		out.Printf("  old: %s %s\n", pin.Type, pin.Fingerprint)
+	}
+	out.Printf("  new: %s\n", hostkey.Describe(m.Key))
 }
