@@ -75,6 +75,12 @@ func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
 	w.answers("Delete that machine", "yes", 0, install...)
 	w.hasMachines(1)
 
+	old = w.show("box").ID
+	w.sh(h, "dana", wipe)
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
+	w.fails(0, "deleted the old machine "+old, append([]string{"install", "--replace"}, w.dest(h, "dana")...)...)
+	w.shows("box", "ls", "-l", "role=web")
+
 	w.must("fleet", "workspace", "create", "box", "work")
 	second := w.secondPlane()
 	second.fails(9, "--replace", install...)

@@ -210,7 +210,8 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	}
 	// Look up IDs only, never names. Otherwise a machine could name itself after a new host, and receive the
 	// install that is meant for that host.
-	if wire.IsMachineID(o.Host) {
+	namesMachine := wire.IsMachineID(o.Host)
+	if namesMachine {
 		h, err := opts.destination.Find(ctx, c, o.Host)
 		if err != nil {
 			return err
@@ -225,6 +226,9 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 		return err
 	}
 	o.Name = cmp.Or(o.Name, moves[o.Host].Name)
+	if loggedIn && (o.Replace || namesMachine) {
+		o.Name = cmp.Or(o.Name, formerName(ctx, e, plane, client, o))
+	}
 
 	installer, err := e.Installer(plane, client)
 	if err != nil {
