@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -80,7 +81,8 @@ func greet(ctx context.Context, c *command.Call) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, operator.ErrNoPlane):
-		c.Stdout.Printf(`fleet manages machines that accept no inbound connections. You are not logged in.
+		c.Stdout.Printf(`fleet manages machines that accept no inbound connections.
+You are not logged in.
 
   set up a server:  sudo planed setup --url https://HOST
   log in to it:     fleet login --invite-file fleet.invite
@@ -148,7 +150,11 @@ func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error 
 	default:
 		lines = contentLines(n, s.Caller)
 	}
-	for _, line := range append([]string{head}, lines...) {
+	heads := []string{head}
+	if len(head) > screen.Of(c).Width {
+		heads = strings.SplitAfterN(head, ": ", 2)
+	}
+	for _, line := range append(heads, lines...) {
 		c.Stdout.Printf("%s\n", line)
 	}
 	return nil

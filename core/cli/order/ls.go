@@ -291,7 +291,7 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 }
 
 func orderGrid(list []wire.OrderRecord, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{0, 1, 2, 5, 6}}
+	g := &screen.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
 		if o.Exit != nil && !o.Meeting { // a meeting's exit code is not that of the person's commands

@@ -89,5 +89,8 @@ func runTokenAdd(ctx context.Context, c *command.Call, opts tokenAddOptions) err
 		created.Token.Schema = wire.SchemaToken
 		return c.Print(created.Token)
 	}
+	if command.IsTerminal(c.Stderr) { // cron would mail this line
+		c.Notef("added the token %s", created.Name)
+	}
 	return nil
 }

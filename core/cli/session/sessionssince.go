@@ -63,7 +63,7 @@ func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since
 
 // printActivities prints one table, and says if a record does not cover the whole time.
 func printActivities(c *command.Call, done []fanout.Done, since time.Time) error {
-	g := &screen.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}}
+	g := &screen.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}, Optional: []int{4}}
 	shortest := ""
 	for _, d := range done {
 		list, ok := d.Document.(*wire.Activities)

@@ -3,7 +3,6 @@ package team
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -12,9 +11,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -41,22 +40,19 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 	for _, person := range doc.People {
 		computers[person.Name] = strconv.Itoa(len(person.Readers))
 	}
-	rows := [][]string{{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}}
+	g := &screen.Grid{Head: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, Optional: []int{3, 2, 4}}
 	for _, a := range doc.Access {
 		role, count := a.Role, computers[a.Name]
 		if !a.Listed {
 			role, count = "unlisted "+a.Role, "-"
 		}
-		rows = append(rows, []string{cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May})
+		g.Add(screen.Words(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
 	}
-	if !c.Fits(rows) && !cmdflags.GlobalsOf(c).Verbose {
-		for i, row := range rows {
-			rows[i] = slices.Delete(row, 2, 5)
-		}
-		defer c.Notef("-v adds the computers, the keys and the roles at the plane")
-	}
-	if err := c.Table(rows); err != nil {
+	if err := g.Write(screen.Of(c)); err != nil {
 		return err
+	}
+	if g.Omits(screen.Of(c)) {
+		c.Stdout.Printf("(-v adds the fingerprints of the keys, and the other columns)\n")
 	}
 	for _, a := range doc.Access {
 		printGaps(c.Stdout, a)

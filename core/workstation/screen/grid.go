@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -19,6 +20,7 @@ type Screen struct {
 	Width    int
 	Color    bool
 	NoHeader bool
+	Verbose  bool
 }
 
 // tableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
@@ -35,7 +37,7 @@ func Of(c *command.Call) Screen {
 	if width == 0 {
 		return Screen{W: out, NoHeader: c.NoHeader, Width: anyWidth}
 	}
-	return Screen{W: out, NoHeader: c.NoHeader, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
+	return Screen{W: out, NoHeader: c.NoHeader, Verbose: cmdflags.GlobalsOf(c).Verbose, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
 }
 
 // Shade is the color of a word on a terminal.
@@ -71,7 +73,9 @@ type Grid struct {
 	Flex []int
 	// Spare lists the columns that are truncated, down to their header, before any column of Flex.
 	Spare []int
-	Rows  [][]Cell
+	// Optional lists the columns that a terminal omits, in this sequence, until the table fits. With -v, it omits none.
+	Optional []int
+	Rows     [][]Cell
 	// Continues moves the columns that do not fit the screen into further tables, which repeat the first column.
 	Continues bool
 	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
@@ -144,14 +148,19 @@ func (t *Grid) widths(limit int) []int {
 // room returns the width that the table is laid out for. If the rows wrap however much is truncated, each gets two lines,
 // so that no name is lost for nothing.
 func (t *Grid) room(s Screen) int {
-	least := gap * (len(t.Head) - 1)
-	for _, width := range t.widths(0) {
-		least += width
-	}
-	if least > s.Width {
+	if t.width(0) > s.Width {
 		return 2 * s.Width
 	}
 	return s.Width
+}
+
+// width returns the width of the table after it is truncated towards the limit.
+func (t *Grid) width(limit int) int {
+	total := gap * (len(t.Head) - 1)
+	for _, width := range t.widths(limit) {
+		total += width
+	}
+	return total
 }
 
 // part returns a table with the first column and the columns from "from" up to "to".
@@ -182,8 +191,35 @@ func (t *Grid) writeParts(s Screen) (split bool, err error) {
 	return true, t.part(from, len(widths)).Write(s)
 }
 
+// Omits reports whether Write leaves out a column.
+func (t *Grid) Omits(s Screen) bool {
+	return len(t.Optional) > 0 && !s.Verbose && t.width(anyWidth) > s.Width
+}
+
+// without returns the table without one column.
+func (t *Grid) without(column int) *Grid {
+	renumber := func(columns []int) (left []int) {
+		for _, i := range columns {
+			if i < column {
+				left = append(left, i)
+			} else if i > column {
+				left = append(left, i-1)
+			}
+		}
+		return left
+	}
+	rest := &Grid{Head: slices.Concat(t.Head[:column], t.Head[column+1:]), Flex: renumber(t.Flex), Spare: renumber(t.Spare), Optional: renumber(t.Optional)}
+	for _, row := range t.Rows {
+		rest.Rows = append(rest.Rows, slices.Concat(row[:column], row[column+1:]))
+	}
+	return rest
+}
+
 // Write prints the table with aligned columns.
 func (t *Grid) Write(s Screen) error {
+	if t.Omits(s) {
+		return t.without(t.Optional[0]).Write(s)
+	}
 	if t.Continues && s.Width != anyWidth {
 		if split, err := t.writeParts(s); split || err != nil {
 			return err

@@ -33,6 +33,7 @@ type LongList[T any] struct {
 	unprinted []T   // rows of the table that were not printed yet
 	memory    int   // approximate size of these rows, in bytes
 	printed   *Grid // the last batch of rows printed; supplies the column widths
+	isSplit   bool  // the table is printed in several batches
 }
 
 // NewLongList returns a list that prints in the format that the call asks for. table() lays out one batch of rows.
@@ -59,6 +60,7 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 		l.memory += memory
 	}
 	if err == nil && (len(l.unprinted) == tableRows || l.memory >= TableMemory || l.text.Len() >= 60<<10) {
+		l.isSplit = true
 		err = l.flush()
 	}
 	return err
@@ -105,6 +107,9 @@ func (l *LongList[T]) flush() error {
 		return err
 	}
 	g := l.table(l.unprinted)
+	if l.isSplit { // all batches need the same columns
+		g.Optional = nil
+	}
 	g.Follow(l.printed)
 	clear(l.unprinted)
 	l.printed = g

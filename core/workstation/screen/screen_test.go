@@ -90,3 +90,22 @@ func TestTableKeepsNames(t *testing.T) {
 		}
 	}
 }
+
+func TestNarrowTerminalOmitsOptionalColumnsInSequence(t *testing.T) {
+	g := &screen.Grid{Head: []string{"NAME", "KEY", "ROLE", "MAY"}, Optional: []int{1, 2}}
+	g.Add(screen.Words("dana", "SHA256:abcdef", "owner", "all")...)
+	for want, s := range map[string]screen.Screen{
+		"NAME KEY ROLE MAY": {Width: 10, Verbose: true},
+		"NAME ROLE MAY":     {Width: 20},
+		"NAME MAY":          {Width: 10},
+	} {
+		var out strings.Builder
+		s.W = &out
+		if err := g.Write(s); err != nil {
+			t.Fatal(err)
+		}
+		if head, _, _ := strings.Cut(out.String(), "\n"); strings.Join(strings.Fields(head), " ") != want {
+			t.Errorf("got %q, want %q", head, want)
+		}
+	}
+}
