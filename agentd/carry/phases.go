@@ -341,6 +341,10 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 		exit = wire.ExitCutOff
 	}
 	c.machine.say("%v", why)
+	if c.Phase == wire.PhaseUndoVerify {
+		c.end(wire.OrderUndoFailed, "the undo has run, but its verification has failed, so the machine may be in any state")
+		return
+	}
 	if c.undoing() {
 		c.end(wire.OrderUndoFailed, "the undo has failed, so the machine may be in any state")
 		return

@@ -87,7 +87,7 @@ func (p *updatePlan) words(m lookup.Machine) string {
 	switch {
 	case err == errNoPlatform:
 		return "would update"
-	case fault.CodeOf(err) == artifact.CodePluginKept:
+	case fault.CodeOf(err) == artifact.CodePluginKept, fault.CodeOf(err) == artifact.CodeRefused:
 		return "would be refused, because " + fault.Of(err).Msg
 	case err != nil:
 		return "would update, but " + fault.Of(err).Msg

@@ -150,7 +150,7 @@ func (a *Artifact) OpenArchive() (_ *io.SectionReader, done func(), _ error) {
 }
 
 func refusal(path, format string, args ...any) *fault.Error {
-	return fault.New(fault.Refused, "artifact_refused", "artifact refused: %s: "+format, append([]any{path}, args...)...)
+	return fault.New(fault.Refused, CodeRefused, "artifact refused: %s: "+format, append([]any{path}, args...)...)
 }
 
 // ReadFile reads a file. It fails if the file is longer than `limit` bytes.
@@ -166,3 +166,6 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 	}
 	return b, err
 }
+
+// CodeRefused is the code of an artifact that is damaged, or that no trusted key has signed.
+const CodeRefused = "artifact_refused"

@@ -143,7 +143,7 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 	order, err := r.orderFor(o.ID)
 	switch {
 	case r.onlyUnlinked && o.Link != nil:
-	case err != nil && o.Link == nil, fault.CodeOf(err) == artifact.CodePluginKept:
+	case err != nil && o.Link == nil, fault.CodeOf(err) == artifact.CodePluginKept, fault.CodeOf(err) == artifact.CodeRefused:
 		return fanout.Outcome{}, err
 	case err != nil:
 		words += ", only if SSH works"

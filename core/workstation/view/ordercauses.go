@@ -17,7 +17,7 @@ func OrderFailure(o wire.OrderRecord) string {
 	case o.Code == wire.OrderUndone:
 		return "undone, because " + failedPhase(o)
 	case o.Code == wire.OrderUndoFailed:
-		return failedPhase(o) + ", and the undo failed too, so the machine may be in any state"
+		return failedPhase(o) + ", and the undo or its verification failed too, so the machine may be in any state"
 	case o.Code == wire.OrderUnverified:
 		return failedPhase(o) + "; the change stays, because the order has no --undo"
 	}
