@@ -67,6 +67,9 @@ func (w *world) hotfix() {
 	p := w.publisher()
 	w.exits(0, p, strings.Replace(w.publication(p, fix), "-l ", "", 1), "overrides the freeze")
 	w.requireKept(m, fix)
+	if w.countInDepot(`"replaces":[`) == 0 {
+		w.failf("the hotfix does not keep the version that %s had", m.name)
+	}
 	hint := regexp.MustCompile(`fleet release back logger .*`).FindString(w.unlabel(m, "fleet.freeze").screen)
 	if hint == "" {
 		w.failf("fleet does not say how %s leaves its hotfix", m.name)

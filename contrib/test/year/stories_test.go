@@ -303,3 +303,18 @@ func (w *world) bytesInDepot() (sum int64) {
 	}))
 	return sum
 }
+
+// countInDepot returns how many of the depot's files contain a text. An object's file begins with the object's name.
+func (w *world) countInDepot(text string) (count int) {
+	w.check(filepath.WalkDir(w.server.depotDir, func(path string, entry os.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		if strings.Contains(string(content), text) {
+			count++
+		}
+		return err
+	}))
+	return count
+}

@@ -121,6 +121,8 @@ type versionDoc struct {
 	Previous int64 `json:"previous,omitempty"`
 	// Scope is a batch.SlowDigest of the selection, which Digest then leaves out. It shows a job which versions have the same ring.
 	Scope []byte `json:"scope,omitempty"`
+	// Replaces has the numbers of the revisions to which frozen machines can return from this hotfix. It only keeps their files.
+	Replaces []int64 `json:"replaces,omitempty"`
 
 	memberFields
 }

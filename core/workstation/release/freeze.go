@@ -83,6 +83,35 @@ func (r *Release) frozenAt(m *machine) *Revision {
 	return cmp.Or(candidates(installed).assign(m).target, installed[0])
 }
 
+// replacedOn returns versionDoc.Replaces for a revision that these machines get. Nothing else remembers where a frozen
+// machine was, because it has skipped the versions in between.
+func (r *Release) replacedOn(machines []*machine) (numbers []int64) {
+	for _, m := range machines {
+		installed := r.frozenAt(m)
+		if installed == nil {
+			continue
+		}
+		numbers = append(numbers, installed.Number)
+		for _, earlier := range r.replacedBy(installed) {
+			if isHotfix := len(earlier.Replaces) > 0; !isHotfix { // a series of hotfixes keeps the version before the first one
+				numbers = append(numbers, earlier.Number)
+			}
+		}
+	}
+	slices.Sort(numbers)
+	return slices.Compact(numbers)
+}
+
+// replacedBy returns the revisions in a hotfix's Replaces that the depot has.
+func (r *Release) replacedBy(hotfix *Revision) (list []*Revision) {
+	for _, number := range hotfix.Replaces {
+		if v := r.revision(number); v != nil {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
 // pin makes the version of a frozen machine its target.
 func (r *Release) pin(m *machine, a assignment) assignment {
 	v := r.frozenAt(m)

@@ -68,6 +68,9 @@ func (s *sender) planRevision(ctx context.Context, r *Release, d *delivery) (*Pl
 	if len(ready.machines) == 0 && len(ready.frozen) > 0 && d.version.hasBatch() {
 		return nil, errAllFrozen(d.version, ready.frozen)
 	}
+	if ready.changesVersion() {
+		d.version.Replaces = r.replacedOn(ready.machines)
+	}
 	plan := &Plan{Version: d.version.Mark(), For: d.body.Machines}
 	plan.addBatch(ready)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }

@@ -18,17 +18,32 @@ func (r *Release) isCrowded(usage *depot.Usage) bool {
 	})
 }
 
-// withInstalled adds the versions that machines have, because the next patch starts from one of them.
+// onMachines returns the revisions that machines have, and those that their hotfixes have replaced.
+func (r *Release) onMachines() (list []*Revision) {
+	marks := map[int64]bool{}
+	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
+	for _, m := range r.machines {
+		marks[m.has(r.Name).Number] = true
+		frozen[r.frozenAt(m)] = true
+	}
+	for _, v := range r.revisions {
+		if marks[v.Number] || frozen[v] {
+			list = append(list, v)
+			list = append(list, r.replacedBy(v)...)
+		}
+	}
+	return list
+}
+
+// withInstalled adds the result of onMachines, because the next patch starts from one of those versions, or a rollback
+// returns to it.
 func (r *Release) withInstalled(needed []*Revision) []*Revision {
 	if !r.rings || !r.exists() {
 		return needed
 	}
 	numbers := map[int64]bool{}
-	for _, v := range needed {
+	for _, v := range slices.Concat(needed, r.onMachines()) {
 		numbers[v.Number] = true
-	}
-	for _, m := range r.machines {
-		numbers[m.has(r.Name).Number] = true
 	}
 	return slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool { return !numbers[v.Number] })
 }

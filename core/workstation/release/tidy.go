@@ -138,7 +138,7 @@ func (s *shelf) writeIndex(ctx context.Context, r *Release, revisions []*Revisio
 }
 
 // needed returns the revisions that keep their files and entries: the versions that machines should have, are trying or may
-// be downloading, the rollback target of each ring, and the latest "good" good versions.
+// be downloading, the rollback target of each ring and each machine, and the latest "good" good versions.
 func (r *Release) needed(good int) []*Revision {
 	history, all := r.history(), r.candidates()
 	kept := map[*Revision]bool{r.latest(): true}
@@ -146,11 +146,15 @@ func (r *Release) needed(good int) []*Revision {
 		kept[v] = true
 		kept[find(history, func(earlier *Revision) bool {
 			sameRing := !earlier.Rings || bytes.Equal(earlier.Scope, v.Scope)
-			return isGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version && sameRing
+			return v.canReturnTo(earlier) && sameRing
 		})] = true
 	}
 	for _, m := range r.machines {
-		kept[all.assign(m).latest] = true
+		a := all.assign(m)
+		kept[a.latest] = true
+		if r.rings && a.target != nil { // the machine may have come from another ring
+			kept[find(history, func(earlier *Revision) bool { return a.target.canReturnTo(earlier) && earlier.selects(m) })] = true
+		}
 		for _, o := range slices.Concat(m.report.Orders, m.report.Repeats) {
 			if o.Release != nil && o.Release.Name == r.Name && !wire.OrderEnded(o.State) {
 				kept[r.revision(o.Release.Number)] = true
@@ -176,6 +180,10 @@ func (r *Release) needed(good int) []*Revision {
 	return slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool { return !kept[v] })
 }
 
+func (v *Revision) canReturnTo(earlier *Revision) bool {
+	return isGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version
+}
+
 // neededSets returns the numbers of the sets from which machines can get entries for these versions: see setsFor.
 func (r *Release) neededSets(withFiles []*Revision) map[int64]bool {
 	sets := map[int64]bool{}
@@ -193,8 +201,10 @@ func (r *Release) neededSets(withFiles []*Revision) map[int64]bool {
 		if entry := m.has(r.Name).Entry; entry != 0 {
 			sets[entry] = true
 		}
-		if installed := r.revision(m.has(r.Name).Number); installed != nil && installed.Entries != 0 { // a dead machine must not also keep all later sets
-			sets[installed.Entries] = true
+	}
+	for _, v := range r.onMachines() {
+		if v.Entries != 0 { // a dead machine must not also keep all later sets
+			sets[v.Entries] = true
 		}
 	}
 	oldestOfRing := oldest

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 func TestFirstUploadThatWasCutOffGoesAfterADay(t *testing.T) {
@@ -71,6 +74,42 @@ func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
 	r.addMachine("asleep", 1, "4 waiting")
 	if kept := r.withInstalled(r.needed(fewestGood)); len(kept) != 3 || kept[2].Version != "v1" {
 		t.Errorf("%d versions keep their files, want v4, v3 and v1", len(kept))
+	}
+}
+
+// keptVersions returns the names of the versions that keep their files in a crowded depot.
+func (r *Release) keptVersions() string {
+	var names []string
+	for _, v := range r.withInstalled(r.needed(fewestGood)) {
+		names = append(names, v.Version)
+	}
+	return strings.Join(names, " ")
+}
+
+func TestRollbackTargetInAnotherRingKeepsItsFiles(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk,ring=beta", "v2 good role=kiosk,ring=beta", "v3 good role=kiosk", "v4 good site=north")
+	if kept := r.keptVersions(); kept != "v4 v3 v2" {
+		t.Errorf("%s keep their files, and the pilot returns to v2", kept)
+	}
+}
+
+func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v4 good role=kiosk",
+		"fix1 good ring=beta", "fix2 good ring=beta", "fix3 good ring=beta")
+	m := r.machineNamed("pilot")
+	m.Labels[naming.FreezeLabel] = r.Name
+	install := func(v *Revision) { m.report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
+	install(r.revision(1))
+	for _, name := range []string{"fix1", "fix2", "fix3"} {
+		r.lastNamed(name).Replaces = r.replacedOn(r.machines)
+		install(r.lastNamed(name))
+	}
+	if kept := r.keptVersions(); kept != "fix3 fix2 v4 v3 v1" || !r.neededSets(r.needed(fewestGood))[1] {
+		t.Errorf("%s keep their files, and the pilot needs v1 with its entries", kept)
+	}
+	install(r.revision(4))
+	if kept := r.keptVersions(); kept != "fix3 fix2 v4 v3" {
+		t.Errorf("%s keep their files, although no machine has a hotfix", kept)
 	}
 }
 
