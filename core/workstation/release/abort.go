@@ -75,6 +75,19 @@ func (r *Release) canAbort(rollback Rollback) bool {
 	return r.coversRing(rollback)
 }
 
+// leavesGoodVersion reports whether --to names another version than a machine would have without the bad version.
+func (r *Release) leavesGoodVersion(rollback Rollback) bool {
+	others := r.candidatesWithout(rollback.from)
+	return rollback.exact && slices.ContainsFunc(r.machinesOf(rollback.For), func(m *machine) bool {
+		target := others.assign(m).target
+		return target == nil || target.Version != rollback.To.Version
+	})
+}
+
+func (r *Release) candidatesWithout(bad *Revision) candidates {
+	return slices.DeleteFunc(r.candidates(), func(v *Revision) bool { return v == bad })
+}
+
 // mayHaveBegun reports whether a machine may have run an order. A retry hides what happened in the earlier rounds.
 func mayHaveBegun(o wire.OrderRecord) bool {
 	isRetry := o.ID != o.Batch
@@ -114,7 +127,7 @@ func (r *Release) needsRollback(m *machine, bad, target *Revision) bool {
 
 // toRollBack returns the selected machines that need an order.
 func (r *Release) toRollBack(rollback Rollback) []*machine {
-	others := slices.DeleteFunc(r.candidates(), func(v *Revision) bool { return v == rollback.from })
+	others := r.candidatesWithout(rollback.from)
 	return keep(r.unfrozen(r.machinesOf(rollback.For), rollback.typed), func(m *machine) bool {
 		return r.needsRollback(m, rollback.from, others.assign(m).target)
 	})

@@ -49,6 +49,22 @@ func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, win
 	return plan, nil
 }
 
+// planAbortAndReturn ends the bad version as planAbort does, but spares no machine.
+func (b *Book) planAbortAndReturn(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (*Plan, error) {
+	plan, err := b.planReturn(ctx, r, rollback, window, 0)
+	if err != nil {
+		return nil, err
+	}
+	publish := plan.apply
+	plan.apply = func(ctx context.Context) (Sent, error) {
+		if err := b.stopRollout(ctx, r, rollback); err != nil {
+			return Sent{}, err
+		}
+		return publish(ctx)
+	}
+	return plan, nil
+}
+
 // planReturnOf is planReturn for some of the rollback's machines.
 func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, window batch.Window, machines []*machine) (*Plan, error) {
 	if len(machines) == 0 {
@@ -61,7 +77,7 @@ func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, 
 	sparesSome := len(machines) < len(r.machinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.For = rollback.For.limitedTo(machines)
-		if own, err := r.before(rollback.from, machines); err == nil { // the spared machines may have an earlier version
+		if own, err := r.before(rollback.from, machines); err == nil && !rollback.exact { // the spared machines may have an earlier version
 			rollback.To = own
 		}
 	}

@@ -240,7 +240,9 @@ func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, wind
 	}
 	b.client.Urgent = true
 	switch {
-	case r.canAbort(rollback) && !rollback.exact:
+	case r.canAbort(rollback) && r.leavesGoodVersion(rollback):
+		plan, err = b.planAbortAndReturn(ctx, r, rollback, window)
+	case r.canAbort(rollback):
 		plan, err = b.planAbort(ctx, r, rollback, window)
 	case isGood(rollback.from):
 		plan, err = b.planReturn(ctx, r, rollback, window, 0)
