@@ -9,6 +9,26 @@ import (
 
 // This file has the stories in which freezes, windows, secrets and rollbacks meet.
 
+// draft returns a version that the model does not have yet.
+func (w *world) draft(release, selector string) *version {
+	return &version{release: release, name: w.fresh("v"), selectors: []string{selector}}
+}
+
+// siteSecrets gives a person a secret for each site, such as "old/site=coast". It returns the flag for them.
+func (w *world) siteSecrets(p *person, age string) string {
+	for _, site := range []string{coast, moor} {
+		w.write(p.home, age+"/secrets/"+site, age+"/"+site)
+	}
+	return " --each " + age + "/secrets"
+}
+
+func (w *world) requireTide(m *machine, v *version, secret string) {
+	w.rest()
+	if got := m.program(tide); got.version != v.name || got.secret != secret {
+		w.failf("%s should run %s with the secret %s, and has %+v", m.name, v.name, secret, got)
+	}
+}
+
 func TestBackToNamedVersionAbortsFailedVersion(t *testing.T) { // R53
 	playStory(t, func(w *world, dana, _ *person) {
 		first := w.latest(logger)
@@ -29,5 +49,22 @@ func TestBackToNamedVersionAbortsFailedVersion(t *testing.T) { // R53
 			w.requireNoOrders(fault.Refused, ci, broken, "dana has taken back")
 		}
 		w.returnTo(first, allLoggers)
+	})
+}
+
+func TestMachineThatMovesDuringPilotGetsItsSecret(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		pilot, moved := w.machines[0], w.machines[1]
+		w.label(pilot, pilots)
+		stable, beta := w.draft(tide, allLoggers), w.draft(tide, pilots)
+		w.exits(0, dana, w.publication(dana, stable)+w.siteSecrets(dana, "old"))
+		w.exits(0, dana, w.publication(dana, beta)+w.siteSecrets(dana, "new"))
+		w.label(moved, coast)
+		w.requireTide(moved, stable, "old/"+coast)
+		w.exits(0, dana, "fleet release promote tide="+beta.name)
+		w.requireTide(moved, beta, "new/"+coast)
+		w.requireNoOrders(0, dana, "fleet release sync", "no machine lacks an order")
+		w.exits(0, dana, "fleet release back tide")
+		w.requireTide(moved, stable, "new/"+coast)
 	})
 }

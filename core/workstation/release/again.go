@@ -106,7 +106,7 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 		}
 	}
 	selection := b.selectForEntries(r, slices.Concat(changed, same), entries)
-	if err := b.storeNewEntries(ctx, r, first, selection, entries); err != nil {
+	if err := b.storeNewEntries(ctx, r, first, replacement{machines: selection, entries: entries}); err != nil {
 		return err
 	}
 	verb := "replaced"
@@ -117,18 +117,26 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 	return nil
 }
 
-// storeNewEntries adds a revision that only gives the selected machines these entries. A dry run stores nothing.
-func (b *Book) storeNewEntries(ctx context.Context, r *Release, v *Revision, machines Selection, entries map[string]eachEntry) error {
-	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: machines}
+// replacement is the content of a revision that only gives some machines other entries.
+type replacement struct {
+	machines   Selection
+	entries    map[string]eachEntry
+	copiedFrom int64 // see memberFields
+}
+
+// storeNewEntries adds such a revision. A dry run stores nothing.
+func (b *Book) storeNewEntries(ctx context.Context, r *Release, v *Revision, content replacement) error {
+	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: content.machines}
 	revision, err := b.sender.newVersion(ctx, r, v.Version, work)
 	if err != nil {
 		return err
 	}
 	revision.NewEntries = true
+	revision.CopiedFrom = content.copiedFrom
 	revision.state = Good
 	revision.setID = setID{revision.Number, v.EachName, revision.signer}
 	set := b.sender.entriesOf(r, revision)
-	set.entries, set.newEntries = entries, maps.Clone(entries)
+	set.entries, set.newEntries = content.entries, maps.Clone(content.entries)
 	if b.client.DryRun {
 		r.revisions = slices.Insert(r.revisions, 0, revision)
 		return nil

@@ -148,6 +148,9 @@ type memberFields struct {
 	NoOrders bool `json:"no_orders,omitempty"`
 	// NewEntries means that this revision only replaces the entries of the machines that it selects.
 	NewEntries bool `json:"new_entries,omitempty"`
+	// CopiedFrom is set if those entries are no new secrets, but copies for machines that have changed a label. It is the
+	// number of the set that has the originals.
+	CopiedFrom int64 `json:"copied_from,omitempty"`
 }
 
 // setID names the entries of a version. It is empty if there are none.

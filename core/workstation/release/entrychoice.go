@@ -101,10 +101,6 @@ type takeEntry func(set *eachSet, labels map[string]string) error
 
 // findEntry calls take() with the sets of setsFor, until one has the machine's entry. It returns the number of that entry.
 func (s *sender) findEntry(r *Release, v *Revision, m *machine, take takeEntry) (number int64, missing error) {
-	var labels map[string]string
-	if m != nil {
-		labels = m.Labels
-	}
 	sources := r.setsFor(v, m)
 	for i, revision := range sources {
 		switch r.decideSetUse(revision, v, m) {
@@ -117,7 +113,10 @@ func (s *sender) findEntry(r *Release, v *Revision, m *machine, take takeEntry) 
 		case stopAtHeldSet:
 			return 0, r.checkEntries(revision)
 		case readSet:
-			err := take(s.entriesOf(r, revision), labels)
+			err := take(s.entriesOf(r, revision), m.labelsOrNone())
+			if err == nil && revision.CopiedFrom != 0 {
+				err = s.preferLaterEntry(r, v, m, sources[i:], take)
+			}
 			if err == nil && revision.NewEntries {
 				err = s.preferOwnEntry(r, v, m, sources[i:], take)
 			}
@@ -128,6 +127,29 @@ func (s *sender) findEntry(r *Release, v *Revision, m *machine, take takeEntry) 
 		}
 	}
 	return 0, cmp.Or(missing, r.checkEntries(v))
+}
+
+// originOf returns the number of the set whose entries a set has copied, or else the number itself.
+func (r *Release) originOf(set int64) int64 {
+	if v := r.revision(set); v != nil && v.CopiedFrom != 0 {
+		return v.CopiedFrom
+	}
+	return set
+}
+
+// preferLaterEntry keeps the copy in sources[0] from hiding an entry that is later than its original, such as that of a
+// pilot which was promoted after the machine had moved. The order keeps the copy's number, because the machine refuses a lower one.
+func (s *sender) preferLaterEntry(r *Release, v *Revision, m *machine, sources []*Revision, take takeEntry) error {
+	for _, source := range sources[1:] {
+		isLater := r.originOf(source.Entries) > sources[0].CopiedFrom
+		if !isLater || r.decideSetUse(source, v, m) != readSet {
+			continue
+		}
+		if err := take(s.entriesOf(r, source), m.labelsOrNone()); fault.CodeOf(err) != batch.CodeNoEntry {
+			return err
+		}
+	}
+	return nil
 }
 
 // preferOwnEntry keeps the replaced entry of a label from hiding a machine's own entry. Only a version's --each ends that entry.

@@ -30,12 +30,14 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 	const first = "v1 good role=kiosk each"
 	const piloted = first + ";v2 good ring=beta each"
 	const promoted = piloted + ";v2 good role=kiosk promotion"
+	const moved = piloted + ";v1 good site=north entries;v2 good role=kiosk promotion"
 	type by = map[int64]string
 	for name, c := range map[string]struct {
 		history       string
 		installs, has int64
 		signers       by
 		lacking       []int64 // the sets without an entry for the machine
+		copiedFrom    int64   // of the revision 3
 		unknown       bool    // the team has no such machine yet
 		want          string  // "SET as NUMBER", or the code of an error
 	}{
@@ -48,6 +50,10 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		"a new --each has no fallback":        {history: piloted, installs: 2, lacking: []int64{2}, want: batch.CodeNoEntry},
 		"a promotion prefers its own":         {history: promoted, installs: 3, want: "2 as 2"},
 		"a promotion falls back":              {history: promoted, installs: 3, lacking: []int64{2}, want: "1 as 1"},
+		"a replacement outranks a promotion":  {history: moved, installs: 4, want: "3 as 3"},
+		"a copy for a move does not":          {history: moved, installs: 4, copiedFrom: 1, want: "2 as 3"},
+		"unless the later set lacks it":       {history: moved, installs: 4, copiedFrom: 1, lacking: []int64{2}, want: "3 as 3"},
+		"the copy serves until the promotion": {history: moved, installs: 1, copiedFrom: 1, want: "3 as 3"},
 		"not to a failed version":             {history: strings.Replace(promoted, "good", "failed", 1), installs: 3, lacking: []int64{2}, want: batch.CodeNoEntry},
 		"not to a version without entries":    {history: strings.Replace(promoted, " each", "", 1), installs: 3, lacking: []int64{2}, want: batch.CodeNoEntry},
 		"not to a pruned set":                 {history: promoted, installs: 3, signers: by{1: "-"}, lacking: []int64{2}, want: batch.CodeNoEntry},
@@ -60,14 +66,18 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 	} {
 		r := ringRelease(strings.Split(c.history, ";")...)
 		r.entriesFrom("member", c.signers)
+		if c.copiedFrom != 0 {
+			r.revision(3).CopiedFrom = c.copiedFrom
+		}
 		m := r.machineNamed("stable")
 		m.report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Number: c.has}}}
 		if c.unknown {
 			m = nil
 		}
 		var chosen int64
-		number, err := newSender(nil, nil).findEntry(r, r.revision(c.installs), m, func(set *eachSet, _ map[string]string) error {
-			if slices.Contains(c.lacking, set.Entries) {
+		number, err := newSender(nil, nil).findEntry(r, r.revision(c.installs), m, func(set *eachSet, labels map[string]string) error {
+			needsLabel := c.copiedFrom != 0 && labels == nil
+			if needsLabel || slices.Contains(c.lacking, set.Entries) {
 				return set.errNoEntry("stable")
 			}
 			chosen = set.Entries

@@ -24,6 +24,14 @@ func (m *machine) hasLabel(label string) bool {
 	return isLabel && has && own == value
 }
 
+// labelsOrNone accepts nil, which stands for a future machine.
+func (m *machine) labelsOrNone() map[string]string {
+	if m == nil {
+		return nil
+	}
+	return m.Labels
+}
+
 // hasMachineFor reports whether the name of an entry is the name or a label of a machine.
 func (r *Release) hasMachineFor(name string) bool {
 	return slices.ContainsFunc(r.machines, func(m *machine) bool { return m.Name == name || m.hasLabel(name) })
@@ -87,8 +95,7 @@ func (s *syncRun) planMoves(ctx context.Context) error {
 // planMovesIn is planMoves for the machines of one version.
 func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machineState) error {
 	r := s.release
-	var selection Selection
-	entries := map[string]eachEntry{}
+	byOrigin := map[int64]replacement{}
 	for _, m := range machines {
 		lost, err := s.sender.lostLabelOf(ctx, r, cmp.Or(r.frozenAt(m.machine), v), m.machine)
 		if err != nil && fault.CodeOf(err) != CodeMissing { // the orders that need lost entries report them
@@ -102,17 +109,29 @@ func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machi
 		case err != nil && fault.CodeOf(err) != batch.CodeEntryAmbiguous:
 			return err
 		case entry.name != "":
-			selection.Names = append(selection.Names, m.Name)
-			entries[entry.name] = eachEntry{entry.archive, rand.Text()}
+			byOrigin[entry.origin] = byOrigin[entry.origin].withCopy(m.Name, entry)
 		case s.opts.Only != nil: // cron would repeat this for ever
 			s.client.Progress.Notef("fleet: warning: %s has left %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.label(), lost, r.Name)
 		}
 		s.moved[m.ID] = entry.name
 	}
-	if len(entries) == 0 {
-		return nil
+	for _, origin := range slices.Sorted(maps.Keys(byOrigin)) {
+		if err := s.storeNewEntries(ctx, r, v, byOrigin[origin]); err != nil {
+			return err
+		}
 	}
-	return s.storeNewEntries(ctx, r, v, selection, entries)
+	return nil
+}
+
+// withCopy adds the entry of a machine that has moved. All copies must have the same origin.
+func (n replacement) withCopy(machine string, entry namedEntry) replacement {
+	if n.entries == nil {
+		n.entries = map[string]eachEntry{}
+	}
+	n.machines.Names = append(n.machines.Names, machine)
+	n.entries[entry.name] = eachEntry{entry.archive, rand.Text()}
+	n.copiedFrom = entry.origin
+	return n
 }
 
 // lostLabelOf returns the label whose entry was last sealed for a machine, if the machine no longer has that label.

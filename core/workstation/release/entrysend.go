@@ -52,6 +52,7 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Revision) batch.
 type namedEntry struct {
 	name    string
 	archive []byte
+	origin  int64 // the number of the set in which a person has published it
 }
 
 // entryOf returns the entry that the machine or label with this name has for a version. It is empty if there is none.
@@ -62,7 +63,7 @@ func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name stri
 		}
 		chosen, err := set.choose(name, labels)
 		if err == nil {
-			entry = namedEntry{chosen, set.entries[chosen].Archive}
+			entry = namedEntry{chosen, set.entries[chosen].Archive, r.originOf(set.Entries)}
 		}
 		return err
 	})
