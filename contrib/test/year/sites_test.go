@@ -9,6 +9,14 @@ import (
 
 // This file has the stories in which freezes, windows, secrets and rollbacks meet.
 
+// laterWindow returns a label whose window opens in two hours, and is open after laterWindowOpens.
+func laterWindow() string {
+	opens := time.Now().UTC().Add(2 * time.Hour)
+	return "fleet.window=" + opens.Format("1504-") + opens.Add(2*time.Hour).Format("1504")
+}
+
+const laterWindowOpens = 3 * time.Hour
+
 // draft returns a version that the model does not have yet.
 func (w *world) draft(release, selector string) *version {
 	return &version{release: release, name: w.fresh("v"), selectors: []string{selector}}
@@ -66,5 +74,19 @@ func TestMachineThatMovesDuringPilotGetsItsSecret(t *testing.T) { // R53
 		w.requireNoOrders(0, dana, "fleet release sync", "no machine lacks an order")
 		w.exits(0, dana, "fleet release back tide")
 		w.requireTide(moved, stable, "new/"+coast)
+	})
+}
+
+func TestEndOfFreezeRestoresOrdersOfUnprovenVersion(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		w.exits(0, dana, "fleet label --all "+laterWindow())
+		v := w.draft(logger, allLoggers)
+		w.exits(0, dana, w.publication(dana, v)+" --detach")
+		w.exits(0, dana, "fleet label --all fleet.freeze=all", "cancel "+v.name)
+		w.requireNoOrders(0, dana, "fleet label --all fleet.freeze=logger", "")
+		w.exits(0, dana, "fleet label --all fleet.freeze-", "-> "+v.name, "in the window")
+		w.wait(laterWindowOpens)
+		w.versions = append(w.versions, v)
+		w.requireContent(dana)
 	})
 }

@@ -19,6 +19,11 @@ func (s Sync) relabels(key string) bool {
 	return sets || slices.Contains(s.Relabel.Remove, key)
 }
 
+// endsFreeze reports whether the command has just ended a machine's freeze of a release.
+func (s Sync) endsFreeze(m *machine, release string) bool {
+	return naming.Freezes(s.EarlierLabels[m.ID], release) && !naming.Freezes(m.Labels, release)
+}
+
 // planReplacing cancels the waiting orders that a freeze forbids, or that have an old entry or window.
 func (s *syncRun) planReplacing() {
 	r := s.release

@@ -81,6 +81,11 @@ func (s machineState) isUpToDate() bool {
 	return s.State == standing.Current || s.State == standing.Unhealthy
 }
 
+// lacksTriedVersion reports whether the machine's latest version is unproven, and has neither reached it nor failed on it.
+func (s machineState) lacksTriedVersion() bool {
+	return s.latest.state == Unproven && s.lacks(s.latest) && !standing.HasFailed(s.orderFor(s.latest))
+}
+
 // installed returns the version that the machine has and should have, or nil.
 func (s machineState) installed() *Revision {
 	switch {

@@ -92,7 +92,9 @@ func (r *Release) needsOf(m machineState, opts Sync) (needs []need) {
 	} else if kind, needed := r.decideRepair(m, opts); needed {
 		needs = append(needs, need{m.installed(), kind})
 	}
-	if m.Renew && m.latest.batch != nil {
+	// The plane does not say why an order was cancelled, so only the command that ends a freeze renews such an order.
+	missedByFreeze := opts.endsFreeze(m.machine, r.Name) && m.lacksTriedVersion()
+	if (m.Renew || missedByFreeze) && m.latest.batch != nil {
 		needs = append(needs, need{m.latest, needsRound})
 	}
 	for _, v := range opts.hotfixes[m.machine] {
