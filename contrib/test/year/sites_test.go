@@ -90,3 +90,21 @@ func TestEndOfFreezeRestoresOrdersOfUnprovenVersion(t *testing.T) { // R53
 		w.requireContent(dana)
 	})
 }
+
+func TestNewSecretDoesNotWaitForUpdate(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		m := w.machines[1]
+		installed, next := w.draft(tide, allLoggers), w.draft(tide, allLoggers)
+		w.exits(0, dana, w.publication(dana, installed)+w.siteSecrets(dana, "old"))
+		w.label(m, laterWindow())
+		w.exits(0, dana, w.publication(dana, next)+" --detach")
+		w.requireTide(m, installed, "old/"+moor)
+		w.exits(0, dana, "fleet release sync tide --again "+m.name+w.siteSecrets(dana, "new"))
+		w.requireTide(m, installed, "new/"+moor)
+		w.label(m, coast)
+		w.requireTide(m, installed, "old/"+coast)
+		w.requireNoOrders(0, dana, "fleet release sync", "no machine lacks an order")
+		w.wait(laterWindowOpens)
+		w.requireTide(m, next, "old/"+coast)
+	})
+}

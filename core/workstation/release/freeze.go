@@ -75,6 +75,11 @@ func (r *Release) frozenAt(m *machine) *Revision {
 	if !m.isFrozen(r.Name) {
 		return nil
 	}
+	return r.goodVersionOn(m)
+}
+
+// goodVersionOn returns the version that a machine has, or nil if that version is not good or has ended.
+func (r *Release) goodVersionOn(m *machine) *Revision {
 	number := m.has(r.Name).Number
 	installed := slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool { return v.Mark().Number != number || !isGood(v) })
 	if len(installed) == 0 || number < r.floor() {

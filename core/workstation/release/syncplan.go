@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // syncPlan has the batches that a release needs.
@@ -89,8 +90,11 @@ type need struct {
 func (r *Release) needsOf(m machineState, opts Sync) (needs []need) {
 	if m.Lacks && opts.mayOrder(m) {
 		needs = append(needs, need{m.target, needsVersion})
-	} else if kind, needed := r.decideRepair(m, opts); needed {
-		needs = append(needs, need{m.installed(), kind})
+	}
+	if v := cmp.Or(m.installed(), r.keptUntilWindow(m, opts)); v != nil {
+		if kind, needed := r.decideRepair(m, v, opts); needed {
+			needs = append(needs, need{v, kind})
+		}
 	}
 	// The plane does not say why an order was cancelled, so only the command that ends a freeze renews such an order.
 	missedByFreeze := opts.endsFreeze(m.machine, r.Name) && m.lacksTriedVersion()
@@ -112,13 +116,32 @@ func (s Sync) mayOrder(m machineState) bool {
 	return m.State != standing.Failed || s.Failed || s.Again != nil
 }
 
+// keptUntilWindow returns the version that a machine keeps while its update waits for a window, so that a repair need not wait
+// too. It returns nil if the update does not wait, or if the machine cannot install that version again.
+func (r *Release) keptUntilWindow(m machineState, opts Sync) *Revision {
+	isBehind := m.target != nil && m.target.body != nil && m.has.Number < m.target.Mark().Number
+	if !isBehind || !m.report.Rings {
+		return nil
+	}
+	hasWindow := m.Labels[naming.WindowLabel] != "" || !m.target.body.Work.Window.IsZero()
+	if !hasWindow || opts.Window.DailySet { // with --window, the repair would start no earlier than the update
+		return nil
+	}
+	v := r.goodVersionOn(m.machine)
+	if v == nil || v.body == nil || !v.selects(m.machine) { // the version of a former ring must not get the new ring's secret
+		return nil
+	}
+	if cmp.Or(r.checkUsable(v), r.checkAfterGaps(v), r.checkFiles(v)) != nil {
+		return nil
+	}
+	return v
+}
+
 // decideRepair says which order a machine needs for the version that it already has.
-func (r *Release) decideRepair(m machineState, opts Sync) (kind needKind, needed bool) {
+func (r *Release) decideRepair(m machineState, installed *Revision, opts Sync) (kind needKind, needed bool) {
 	lastRepair := m.repeatOf(r.Name)
 	mayRepair := opts.mayOrder(m) && !standing.IsOpen(lastRepair)
 	switch {
-	case m.installed() == nil:
-		return 0, false
 	case opts.Again != nil:
 		return needsAgain, true
 	case opts.Failed && standing.HasFailed(lastRepair):
@@ -128,7 +151,7 @@ func (r *Release) decideRepair(m machineState, opts Sync) (kind needKind, needed
 	case mayRepair && m.has.CheckStopped:
 		return needsCheck, true
 	case opts.kept[m.has.Number]: // the check would stop with its former author, unless the agent is too old to know authors
-		return needsCheck, m.installed().hasCheck() && m.report.Rings
+		return needsCheck, installed.hasCheck() && m.report.Rings
 	}
 	return 0, false
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
@@ -118,6 +119,39 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 			got += map[wire.Exact]string{"deploy": "install", "false": "check"}[d.body.Work.Argv[0]]
 		}
 		if got != c.want || err != nil {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
+	}
+}
+
+func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
+	const repairsFirst, onlyUpdates = "1 catch-up: pilot, 2 catch-up: pilot", "2 catch-up: pilot"
+	for name, c := range map[string]struct {
+		change func(*Release, *machine, *Sync)
+		want   string
+	}{
+		"the update waits":       {func(*Release, *machine, *Sync) {}, repairsFirst},
+		"it does not wait":       {func(_ *Release, m *machine, _ *Sync) { delete(m.Labels, naming.WindowLabel) }, onlyUpdates},
+		"--window":               {func(_ *Release, _ *machine, s *Sync) { s.Window.DailySet = true }, onlyUpdates},
+		"nothing needs a repair": {func(_ *Release, _ *machine, s *Sync) { s.Again = nil }, onlyUpdates},
+		"an old agent":           {func(_ *Release, m *machine, _ *Sync) { m.report.Rings = false }, onlyUpdates},
+		"it has left its ring":   {func(_ *Release, m *machine, _ *Sync) { delete(m.Labels, "ring") }, onlyUpdates},
+		"its version has failed": {func(r *Release, _ *machine, _ *Sync) { r.revision(1).state = Failed }, onlyUpdates},
+		"its version is held":    {func(r *Release, _ *machine, _ *Sync) { r.revision(1).vouchedBy = "gone" }, onlyUpdates},
+	} {
+		r := ringRelease("v1 good ring=beta", "v2 good role=kiosk")
+		m := r.machineNamed("pilot")
+		m.Labels[naming.WindowLabel] = "sun"
+		m.report.Rings = true
+		m.report.Has = []wire.MachineRelease{{ReleaseMark: r.revision(1).Mark()}}
+		opts := Sync{Again: new(Selection), Only: map[string]bool{m.ID: true}}
+		c.change(r, m, &opts)
+		plan, err := r.planSync(opts, testNow)
+		var got []string
+		for _, d := range plan.deliveries {
+			got = append(got, describeDelivery(d))
+		}
+		if strings.Join(got, ", ") != c.want || err != nil {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
 	}
