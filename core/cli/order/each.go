@@ -26,7 +26,7 @@ type eachOptions struct {
 
 func (o *eachOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.dir, "each", "", "bring `DIR`/NAME to the machine NAME, and to no other").SetAnywhere(&o.dirSet),
+		command.String(&o.dir, "each", "", "bring `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
 		ordering.WithEachFlag(&o.withEach),
 	}
 }

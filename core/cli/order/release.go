@@ -23,7 +23,8 @@ it (fleet help release). It selects only by names and by the labels that the tea
 version never changes, but giving it again adds entries of --each and missing orders. A new version
 without --each keeps the previous entries. In an upgraded team, the machines outside the selection
 keep their versions, unless you add --only. fleet first prints what changes on each machine, and
---dry-run stops there. A limited key cannot publish a version that a member has taken back.`
+--dry-run stops there. A limited key cannot publish a version that a member has taken back, as long
+as the depot remembers that version. In an upgraded team, it remembers at least the last 40 changes.`
 
 // releaseOptions holds --release and the flags that need it.
 type releaseOptions struct {
