@@ -1,10 +1,13 @@
 package year
 
 import (
+	"crypto/rand"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // This file has the stories in which freezes, windows, secrets and rollbacks meet.
@@ -106,5 +109,32 @@ func TestNewSecretDoesNotWaitForUpdate(t *testing.T) { // R53
 		w.requireNoOrders(0, dana, "fleet release sync", "no machine lacks an order")
 		w.wait(laterWindowOpens)
 		w.requireTide(m, next, "old/"+coast)
+	})
+}
+
+func TestJobPatchesOnlyItsOwnFiles(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		ci, other := w.newPerson("ci", job), w.newPerson("other", job)
+		w.add(ci)
+		w.add(other)
+		noise := make([]byte, 128<<10)
+		rand.Read(noise)
+		for _, c := range []struct {
+			by      *person
+			patches bool
+		}{{dana, false}, {ci, false}, {ci, true}, {other, false}, {dana, true}} {
+			w.check(rmtree.Remove(filepath.Join(ci.home, ".local"))) // only the invitation outlasts a container
+			w.write(c.by.home, "noise", string(noise))
+			v := w.draft(logger, allLoggers)
+			before := w.countInDepot(".patch-0")
+			w.exits(0, c.by, w.publication(c.by, v)+" --file noise")
+			if patches := w.countInDepot(".patch-0") > before; patches != c.patches {
+				w.failf("%s has made a patch for %s: %v", c.by.name, v.name, patches)
+			}
+			w.versions = append(w.versions, v)
+		}
+		if w.run(ci, "fleet release get logger got --entries").worked() || exists(ci.home, "got/noise") {
+			w.failf("the invitation of a job opens a member's version")
+		}
 	})
 }

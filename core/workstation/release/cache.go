@@ -23,6 +23,9 @@ import (
 // cacheDir has, in the team's state, one file with a documentCache for each release.
 const cacheDir = "release-documents"
 
+// maxCacheBytes limits the file of one release. Ten versions a day that nobody prunes take several years to fill it.
+const maxCacheBytes = 256 << 20
+
 // documentCache has the documents of one release by their names.
 type documentCache map[string]cachedDocument
 
@@ -146,7 +149,7 @@ func cachePath(client *batch.Client, release string) (string, error) {
 	return filepath.Join(state, cacheDir, release+".json"), err
 }
 
-// loadCache returns nil if the cache is missing or damaged.
+// loadCache returns nil if the cache is missing, damaged or too large.
 func (s *shelf) loadCache(release string) documentCache {
 	cache, loaded := s.cached[release]
 	if loaded || s.client.SkipsCache {
@@ -154,6 +157,13 @@ func (s *shelf) loadCache(release string) documentCache {
 	}
 	path, err := cachePath(s.client, release)
 	if err != nil {
+		return nil
+	}
+	return readCache(path, maxCacheBytes)
+}
+
+func readCache(path string, limit int64) (cache documentCache) {
+	if info, err := os.Stat(path); err != nil || info.Size() > limit {
 		return nil
 	}
 	text, err := os.ReadFile(path)

@@ -1,6 +1,8 @@
 package release
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -28,6 +30,19 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 		valid, lacking := documentCache{version.name: c.cached}.match(c.listed, listing)
 		if len(valid) != c.valid || len(lacking) != c.lacking {
 			t.Errorf("%s: %d copies count, and %d documents are downloaded", name, len(valid), len(lacking))
+		}
+	}
+}
+
+func TestCacheThatIsTooLargeIsIgnored(t *testing.T) {
+	const text = `{"name": {"signer": "key"}}`
+	path := filepath.Join(t.TempDir(), "till.json")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for limit, want := range map[int]int{len(text): 1, len(text) - 1: 0} {
+		if cache := readCache(path, int64(limit)); len(cache) != want {
+			t.Errorf("with a limit of %d bytes, the cache has %d documents", limit, len(cache))
 		}
 	}
 }
