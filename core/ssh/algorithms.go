@@ -3,6 +3,7 @@ package ssh
 import (
 	"cmp"
 	"crypto/rsa"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -61,10 +62,27 @@ func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]s
 		}
 	}
 	if len(out) == 0 {
+		hint := "fleet supports " + strings.Join(supported, ",")
+		if keyword == "KexAlgorithms" {
+			hint += "\n" + defaultExchangesHint
+		}
 		return nil, fault.New(fault.Unreachable, "algorithms", "cannot connect to %s: %s is %s, and fleet supports none of these", c, keyword, strings.Join(asked, ",")).
-			WithHint("fleet supports %s", strings.Join(supported, ","))
+			WithHint("%s", hint)
 	}
 	return out, nil
+}
+
+// defaultExchangesHint does not name ML-KEM in the option, because an ssh before 9.9 refuses a configuration with that name.
+const defaultExchangesHint = "to offer the default key exchanges, which include ML-KEM, set KexAlgorithms +curve25519-sha256 for this host, above your own list"
+
+// noCommonExchange explains a handshake that has failed with this text, which ends with the server's key exchanges.
+func noCommonExchange(c *sshconfig.Config, text string) error {
+	err := unreachable(c, errors.New(text))
+	_, offered, _ := strings.Cut(text, "peer offered")
+	if strings.Contains(offered, ssh.KeyExchangeMLKEM768X25519) {
+		return fault.Of(err).WithHint("%s", defaultExchangesHint)
+	}
+	return err
 }
 
 // checkPublicKeyAllowed returns an error if the configuration forbids public key

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	xssh "golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -42,6 +44,42 @@ func TestConfiguredAlgorithmsAreUsed(t *testing.T) {
 	_, err := ssh.Dial(t.Context(), o.with(func(c *sshconfig.Config) { c.Ciphers = []string{"aes128-gcm@openssh.com"} }).params)
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "aes128-gcm@openssh.com") {
 		t.Error(err)
+	}
+}
+
+func TestServerWithOnlyMLKEMIsReached(t *testing.T) {
+	if _, err := exec.LookPath("ssh"); err != nil {
+		t.Skip("needs ssh")
+	}
+	const restoresDefaults = "KexAlgorithms +curve25519-sha256"
+	for _, c := range []struct {
+		name    string
+		options []string
+		reached bool
+	}{
+		{"no setting", nil, true},
+		{"trimmed defaults", []string{"KexAlgorithms -diffie-hellman-*"}, true},
+		{"own list", []string{"KexAlgorithms curve25519-sha256"}, false},
+		{"own list after the hint", []string{restoresDefaults, "KexAlgorithms curve25519-sha256"}, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			resolved, err := sshconfig.Resolver{Getenv: os.Getenv}.Resolve(t.Context(), "box", sshconfig.Flags{ConfigFile: "none", Options: c.options})
+			if err != nil {
+				t.Fatal(err)
+			}
+			params, _ := inProcess(t, xssh.Config{KeyExchanges: []string{xssh.KeyExchangeMLKEM768X25519}}, func(xssh.NewChannel) {})
+			params.Config.KexAlgorithms = resolved.KexAlgorithms
+			conn, err := ssh.Dial(t.Context(), params)
+			if err == nil {
+				conn.Close()
+			}
+			if (err == nil) != c.reached {
+				t.Fatalf("got the error %v", err)
+			}
+			if f := fault.Of(err); f != nil && !strings.Contains(f.Hint, restoresDefaults) {
+				t.Errorf("%v: the hint is %q", err, f.Hint)
+			}
+		})
 	}
 }
 

@@ -294,6 +294,8 @@ func (c *Conn) explain(err error) error {
 		return c.Lost()
 	case strings.Contains(text, "no common algorithm for host key"):
 		return c.peer.noCommonAlgorithm(strings.TrimPrefix(text, "ssh: "))
+	case strings.Contains(text, "no common algorithm for key exchange"):
+		return noCommonExchange(c.Config, text)
 	default:
 		return unreachable(c.Config, errors.New(text))
 	}

@@ -22,6 +22,23 @@ import (
 // and answers no other request. hangUp() ends the connection at the server.
 func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangUp func()) {
 	t.Helper()
+	params, hangUp := inProcess(t, ssh.Config{}, channel)
+	params.Config.ServerAliveInterval = time.Second
+	params.Config.ServerAliveCountMax = 1
+	c, err := fleetssh.Dial(t.Context(), params)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
+		t.Fatal(err)
+	}
+	return c, hangUp
+}
+
+// inProcess returns the parameters for one connection to such a server, which offers these algorithms.
+func inProcess(t *testing.T, algorithms ssh.Config, channel func(ssh.NewChannel)) (_ fleetssh.Params, hangUp func()) {
+	t.Helper()
 	_, k, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -30,8 +47,9 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf := &ssh.ServerConfig{NoClientAuth: true}
+	conf := &ssh.ServerConfig{Config: algorithms, NoClientAuth: true}
 	conf.AddHostKey(host)
+	var server net.Conn
 	dial := func(context.Context, *sshconfig.Config) (net.Conn, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -42,11 +60,10 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 		if err != nil {
 			return nil, err
 		}
-		server, err := l.Accept()
+		server, err = l.Accept()
 		if err != nil {
 			return nil, err
 		}
-		hangUp = func() { server.Close() }
 		go func() { // this goroutine ends with the connection
 			defer server.Close()
 			_, channels, requests, err := ssh.NewServerConn(server, conf)
@@ -60,16 +77,8 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 		}()
 		return client, nil
 	}
-	c, err = fleetssh.Dial(t.Context(), fleetssh.Params{Dial: dial, Pins: hostkey.OpenStore(t.TempDir()), Notef: t.Logf,
-		Config: &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: 22, User: "dana", ServerAliveInterval: time.Second, ServerAliveCountMax: 1}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
-		t.Fatal(err)
-	}
-	return c, hangUp
+	config := &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: 22, User: "dana"}
+	return fleetssh.Params{Dial: dial, Pins: hostkey.OpenStore(t.TempDir()), Notef: t.Logf, Config: config}, func() { server.Close() }
 }
 
 // A host that was taken over can answer keepalives and nothing else.
