@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -64,6 +65,31 @@ func TestRolloutGuideWorks(t *testing.T) {
 		if release := w.sh(h, name, "cat ~/site/release"); release != "42\n" || !strings.Contains(r.out, name+": now at 42\n") {
 			t.Errorf("%s has release %q: %s", name, release, r)
 		}
+	}
+	w.patchesPair(h, string(page), names[0], names[1])
+}
+
+// patchesPair runs the guide's script for database pairs. The machines are accounts of one host, so they do not reboot.
+func (w *world) patchesPair(h *lab.Host, page, a, b string) {
+	_, recipe, _ := strings.Cut(page, "\n### Patch database pairs\n")
+	_, recipe, _ = strings.Cut(recipe, "```text\n")
+	recipe, _, _ = strings.Cut(recipe, "```")
+	script := w.saveScript("pairs.sh", "cd "+w.dir+"\n"+strings.ReplaceAll(recipe, " --reboot", ""))
+	w.must("fleet", "label", a, "group.db=yes", "half=a")
+	w.must("fleet", "label", b, "group.db=yes", "half=b")
+	w.saveScript("in-sync.sh", "true")
+	w.saveScript("patch.sh", "id -un >>/tmp/patched; test ! -e /tmp/broken")
+	system := *w
+	system.bin = "/bin"
+
+	w.sh(h, "root", "install -m 666 /dev/null /tmp/patched; touch /tmp/broken")
+	if r := system.run("sh", script); r.exit == 0 {
+		w.t.Errorf("the script ignores a failed patch: %s", r)
+	}
+	w.sh(h, "root", "rm /tmp/broken")
+	system.must("sh", script)
+	if got, want := strings.Fields(w.sh(h, "root", "cat /tmp/patched")), []string{a, a, b}; !slices.Equal(got, want) {
+		w.t.Errorf("the patch has run on %q, want %q", got, want)
 	}
 }
 
