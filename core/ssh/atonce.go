@@ -25,8 +25,7 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 	defer cancel()
 	defer c.endWith(ctx)()
 	end := mark()
-	first := fmt.Sprintf(`(set -- %s; %s) </dev/null; printf "\n%s %%s\n" "$?"; printf "\n%[3]s\n" >&2; `, strings.Join(s.Args, " "), s.Body, end)
-	sh, err := c.openShellWith(ctx, first)
+	sh, err := c.openShellWith(ctx, inCommandLine(s, end))
 	if err != nil && !c.sessions.none() { // another script has taken the server's only session
 		return c.Run(ctx, s)
 	}
@@ -44,6 +43,11 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 		c.putShell(sh)
 	}
 	return r, nil
+}
+
+// inCommandLine returns a script as the first commands of a shell. shell.result reads its output up to the mark "end".
+func inCommandLine(s hostshell.Script, end string) string {
+	return fmt.Sprintf(`(set -- %s; %s) </dev/null; printf "\n%s %%s\n" "$?"; printf "\n%[3]s\n" >&2; `, strings.Join(s.Args, " "), s.Body, end)
 }
 
 // needsQuotes reports whether any shell could take a word for something else.

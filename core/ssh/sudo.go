@@ -46,11 +46,10 @@ type rootAccess struct {
 const rootPreamble = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbin:/bin; ` +
 	`unset LC_ALL TMPDIR SSH_AUTH_SOCK XDG_DATA_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS; `
 
-// writableScript prints the directories on the way to $1 that another account can change.
-const writableScript = `d=$1
-set --
-while [ -n "$d" ]; do [ ! -e "$d" ] || set -- "$@" "$d"; d=${d%/*}; done
-find -H "$@" -prune \( ! -user 0 -o -perm -020 -o -perm -002 \) -print`
+// writableScript prints the directories on the way to $1 that another account can change. It is a part of sudo's command
+// line, which saves a round trip and a process, so it follows the rules of the constant "command" too.
+const writableScript = `d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then set -- "$@" "$d"; fi; d=${d%/*}; done; ` +
+	`find -H "$@" -prune "(" -perm -020 -o -perm -002 ")" -print -o -user 0 -o -print`
 
 // ThroughSudo reports whether BecomeRoot has succeeded.
 func (c *Conn) ThroughSudo() bool { return c.root.granted.Load() }
@@ -78,8 +77,10 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 	}
 	sh := newShell(session, gone)
 	defer context.AfterFunc(ctx, sh.close)()
-	if err = c.startSudo(ctx, sh, password); err == nil {
-		err = c.checkRootData(ctx, sh)
+	checked := mark()
+	check := inCommandLine(hostshell.Script{Args: []string{place.RootData}, Body: writableScript}, checked)
+	if err = c.startSudo(ctx, sh, password, check); err == nil {
+		err = c.checkRootData(ctx, sh, checked)
 	}
 	if err != nil {
 		sh.close()
@@ -90,7 +91,8 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 	return nil
 }
 
-func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPassword) error {
+// startSudo starts root's shell, which runs the commands "first" as soon as it is ready.
+func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPassword, first string) error {
 	ready := mark()
 	prompts := &sudoPrompts{shell: sh, mark: mark()}
 	flags := "-n"
@@ -100,7 +102,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 		defer prompts.password.Store(nil)
 		sh.session.Stderr = prompts
 	}
-	err := sh.start("env LC_ALL=C sudo " + flags + " -H -u root -- /bin/" + fmt.Sprintf(command, ready, rootPreamble))
+	err := sh.start("env LC_ALL=C sudo " + flags + " -H -u root -- /bin/" + fmt.Sprintf(command, ready, rootPreamble+first))
 	if err == nil {
 		err = sh.until(ready)
 	}
@@ -159,9 +161,10 @@ func (p *sudoPrompts) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// checkRootData keeps root from running a program that another account could have replaced.
-func (c *Conn) checkRootData(ctx context.Context, sh *shell) error {
-	out, err := hostshell.OutputOf(sh.exec(hostshell.Script{Args: []string{place.RootData}, Body: writableScript}, 4<<10))
+// checkRootData keeps root from running a program that another account could have replaced. It reads the output of
+// writableScript, up to the mark "end".
+func (c *Conn) checkRootData(ctx context.Context, sh *shell, end string) error {
+	out, err := hostshell.OutputOf(sh.result(end, 4<<10))
 	if err != nil {
 		return c.lost(ctx, err, sh)
 	}
