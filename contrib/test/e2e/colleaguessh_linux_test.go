@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,7 +15,7 @@ import (
 func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	t.Parallel()
 	w := newWorld(t)
-	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
+	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}, Also: []lab.Server{{Port: 2222}}})
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", w.dir+"/team")
@@ -37,6 +39,10 @@ func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	meeting := mo.atTerminal("exec", "web", "--", "id")
 	w.screen(&meeting.screen, "SSH refuses your login")
 	w.screen(&meeting.screen, "(dana)")
+	if table := w.must("fleet", "sessions", "web", "--since", "1h"); !regexp.MustCompile(` mo +session .* id\n`).MatchString(table) {
+		t.Errorf("the record lacks the person of the meeting:\n%s", table)
+	}
+	w.meetsNobodyAfterWrongHostKey(h)
 
 	w.must("fleet", "team", "sync", "--yes", "--authorized-keys")
 	route("erin@bastion")
@@ -54,8 +60,33 @@ func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	w.fails(255, "fleet shell web", "exec", "web", "--", "true")
 	w.answers("the machine may reboot", "touch go; exit", 0, "shell", "web")
 
+	w.movesLinkUnderColleague(h, mo.world)
+
 	_, hint, _ := strings.Cut(w.run("fleet", "uninstall", "web", "--accept-lost-work").err, "keys of mo; to remove them: fleet ")
 	hint, _, _ = strings.Cut(hint, "\n")
 	w.shows("removed the keys of mo", strings.Fields(hint)...)
 	w.nothing(h, "dana", "grep ' mo$' .ssh/authorized_keys")
+}
+
+// meetsNobodyAfterWrongHostKey gives the host another key for a moment. sshd reads its keys for each connection.
+func (w *world) meetsNobodyAfterWrongHostKey(h *lab.Host) {
+	const key = "ssh_host_ed25519_key"
+	w.sh(h, "root", "cd /etc/ssh; mkdir kept; mv "+key+"* kept; ssh-keygen -q -t ed25519 -N '' -f "+key)
+	at := w.atTerminal("--no-mux", "exec", "web", "--", "true")
+	exit := <-at.exit
+	if screen := at.screen.String(); exit != 255 || !strings.Contains(screen, "host key") || strings.Contains(screen, "depot") {
+		w.t.Errorf("exit %d after a wrong host key: %s", exit, screen)
+	}
+	w.sh(h, "root", "mv /etc/ssh/kept/* /etc/ssh")
+}
+
+// movesLinkUnderColleague moves the machine to the port 2222. The colleague uses only a command that does not fetch first.
+func (w *world) movesLinkUnderColleague(h *lab.Host, colleague *world) {
+	way := append(w.dest(h, "dana"), "-p", "2222")
+	w.must("fleet", slices.Concat([]string{"trust", "--fingerprint", w.fingerprint(h)}, way)...)
+	w.must("fleet", slices.Concat([]string{"host", "link", "web"}, way)...)
+	w.sh(h, "root", "systemctl stop ssh; mkdir -p /run/sshd") // the other sshd needs that directory too
+	command := []string{"--no-mux", "exec", "-l", "role=web", "--", "true"}
+	colleague.fails(3, "may work if you run it again", command...)
+	colleague.must("fleet", command...)
 }
