@@ -8,7 +8,8 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
-// throughSudo compares commands as root. A host has only one root, so each machine is a host here.
+// throughSudo compares commands as root. A host has only one root, so each machine is a host here. A host needs about
+// 100 MB of memory and six of root's inotify instances, so 100 machines need fs.inotify.max_user_instances=1024.
 func (size manySize) throughSudo(ctx context.Context, b *bench) error {
 	c := &crowd{bench: b, manySize: size, controls: b.dir + "/cm"}
 	if err := c.bootWithSudo(ctx); err != nil {
