@@ -3,7 +3,7 @@
 // agentd is a service, so PAM and the login shell have not prepared its process. A person's SSH connection is a
 // real login. fleet runs `agentd login` once on each connection. That command captures its own variables, umask
 // and limits (see Read) and exchanges them for a token. Every session requested with the token inherits them.
-// Two people who share an account therefore never get each other's variables.
+// Two people who share an account therefore never get each other's variables. Through sudo, the gateway does the same.
 //
 // Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Keep).
 //
@@ -77,7 +77,12 @@ func Read(ctx context.Context, home string, env []string) *wire.SSHLogin {
 
 // ReadFrom is like Read, with the Initial variables of the shell that has started this process.
 func ReadFrom(ctx context.Context, home string, shell int) *wire.SSHLogin {
-	return read(home, Initial(shell), inheritedFrom(ctx, shell))
+	return ReadWith(ctx, home, Initial(shell), shell)
+}
+
+// ReadWith is like Read, but starts no process if it can read the limits of "shell", which has started this process.
+func ReadWith(ctx context.Context, home string, env []string, shell int) *wire.SSHLogin {
+	return read(home, env, inheritedFrom(ctx, shell))
 }
 
 func read(home string, env []string, limits []wire.Limit) *wire.SSHLogin {

@@ -2,7 +2,9 @@ package meeting
 
 import (
 	"context"
-	"crypto/ed25519"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net"
@@ -18,7 +20,11 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/core/client/mint"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -28,6 +34,8 @@ import (
 const (
 	// outputAfterExit is how long a script's background processes may keep its output open.
 	outputAfterExit = time.Second
+	// mintWithin is short, because the client runs `agentd login` after a failure.
+	mintWithin = 2 * time.Second
 	// exitGatewayFailed differs from the exit code of a program that has no gateway, which is 1.
 	exitGatewayFailed = 3
 )
@@ -52,12 +60,32 @@ func GatewayMain(in io.ReadCloser, out, stderr io.Writer, runtime, sudoPath stri
 		},
 		session: func(request ssh.NewChannel) { serveSession(request, env) },
 	}
-	s.serve(context.Background(), stdio{in, out})
+	ctx := context.Background()
+	want := tokenRequest(ctx, env)
+	s.loginToken = func(ctx context.Context) (string, error) { return s.mint(ctx, want) }
+	s.serve(ctx, stdio{in, out})
 	return 0
 }
 
+// tokenRequest describes the login as `agentd login` would in a session of the gateway. It changes the umask for a moment,
+// so it must run before any session.
+func tokenRequest(ctx context.Context, env []string) wire.TokenMint {
+	root := account.Current(ctx)
+	l := login.ReadWith(ctx, root.Home, env, os.Getppid())
+	l.Env = append(l.Env, wire.Bytes("SHELL="+root.Shell))
+	return wire.TokenMint{Login: l, By: wire.Actor{Name: os.Getenv("SUDO_USER"), Source: wire.SourceSudo}}
+}
+
+func (s *server) mint(ctx context.Context, want wire.TokenMint) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, mintWithin)
+	defer cancel()
+	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, place.MintSocket) }, want)
+	return minted.Token, err
+}
+
 func gatewayConfig() (*ssh.ServerConfig, error) {
-	_, private, err := ed25519.GenerateKey(nil)
+	// The first Ed25519 key of a process costs 3 ms, because Go then computes a table. The table of P-256 is built in.
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}

@@ -132,6 +132,9 @@ func TestMeetingReachesOnlyAgentForEightHours(t *testing.T) { // R50
 		if session == nil || port == nil || socket == nil || stop == nil {
 			t.Errorf("want four refusals, got %v, %v, %v, %v", session, port, socket, stop)
 		}
+		if granted, _, err := client.SendRequest(wire.GatewayLogin, true, nil); granted || err != nil {
+			t.Errorf("want a refusal of the gateway's request, got %v, %v", granted, err)
+		}
 		if answer, err := ask(client, place.MintSocket, "GET "+wire.PathIdentity); err != nil || answer.Header.Get("Seen") != "s_meeting" {
 			t.Errorf("want a request that names the meeting, got %v, %v", answer, err)
 		}

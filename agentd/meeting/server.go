@@ -40,6 +40,8 @@ type server struct {
 	use    func() (done func())
 	// session serves an SSH session. It is nil at a meeting.
 	session func(ssh.NewChannel)
+	// loginToken answers wire.GatewayLogin. It is nil at a meeting.
+	loginToken func(context.Context) (string, error)
 }
 
 func (m *meeting) server() *server {
@@ -89,7 +91,7 @@ func (s *server) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 	if err != nil {
 		return false
 	}
-	work.Go(func() { ssh.DiscardRequests(requests) })
+	work.Go(func() { s.serveRequests(ctx, requests) })
 	work.Go(func() { keepAlive(ctx, conn) })
 	var open atomic.Int32
 	for request := range channels {
@@ -104,6 +106,18 @@ func (s *server) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 		})
 	}
 	return true
+}
+
+// serveRequests answers the global requests of a connection (RFC 4254, section 4).
+func (s *server) serveRequests(ctx context.Context, requests <-chan *ssh.Request) {
+	for r := range requests {
+		if r.Type != wire.GatewayLogin || s.loginToken == nil {
+			r.Reply(false, nil)
+			continue
+		}
+		token, err := s.loginToken(ctx)
+		r.Reply(err == nil, []byte(token))
+	}
 }
 
 func keepAlive(ctx context.Context, conn ssh.Conn) {

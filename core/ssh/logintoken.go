@@ -17,6 +17,9 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	if a.conn.IsMeeting() {
 		return secret.Text{}, nil
 	}
+	if token := a.conn.gatewayToken(ctx); !token.Empty() {
+		return token, nil
+	}
 	args := []string{a.dirs.Data, a.dirs.Runtime}
 	if a.Person != "" {
 		args = append(args, a.Person)
@@ -34,6 +37,21 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 		return secret.Text{}, errors.New("agentd login printed no token")
 	}
 	return secret.Of(words[0]), nil
+}
+
+// gatewayToken asks the gateway for the token, which saves a shell and a start of agentd. The token is empty without a
+// gateway and after any failure. `agentd login` then waits for an agent that restarts, or names the cause.
+func (c *Conn) gatewayToken(ctx context.Context) secret.Text {
+	gateway := c.root.gateway.Load()
+	if gateway == nil {
+		return secret.Text{}
+	}
+	defer c.endWith(ctx)()
+	granted, token, err := gateway.SendRequest(wire.GatewayLogin, true, nil)
+	if err != nil || !granted {
+		return secret.Text{}
+	}
+	return secret.Of(string(token))
 }
 
 // LoginErr interprets the result of running `agentd login`. It returns nil if the command succeeded, or if

@@ -22,6 +22,8 @@ const (
 	GatewayVerb = "gateway"
 	// GatewayReady is the line that the gateway prints before the handshake.
 	GatewayReady = "fleet gateway\n"
+	// GatewayLogin is a global SSH request to the gateway. Its reply is the token that `agentd login` would print.
+	GatewayLogin = "login@fleet"
 	// HeaderSudoUser names that person's account in a request for a token.
 	HeaderSudoUser = "Fleet-Sudo-User"
 )
