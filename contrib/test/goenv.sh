@@ -1,5 +1,7 @@
 # shellcheck shell=sh
 # The scripts that compile Go read this file. With the Makefile's flags, the linters, the tests and the programs all share
 # their compiled packages.
-export GOFLAGS="-trimpath -buildvcs=false -tags=urfave_cli_no_docs -gcflags=all=-dwarf=false -ldflags=-s ${GOFLAGS:-}"
+GOFLAGS="-trimpath -buildvcs=false -tags=urfave_cli_no_docs -gcflags=all=-dwarf=false -ldflags=-s ${GOFLAGS:-}"
+# The compiler and the linker are faster with fewer garbage collections. The tests keep the default.
+export GOFLAGS="'-toolexec=env GOGC=400' $GOFLAGS"
 export CGO_ENABLED=0

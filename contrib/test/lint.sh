@@ -3,7 +3,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 . contrib/test/goenv.sh
-export GOGC=400 # the compiler and the linters run a quarter faster
+export GOGC=400 # for staticcheck
 unformatted=$(git ls-files '*.go' | grep -v '\.pb\.go$' | xargs gofmt -l)
 if [ -n "$unformatted" ]; then
   echo "not formatted: $unformatted" >&2

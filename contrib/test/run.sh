@@ -38,7 +38,8 @@ first)
     ./contrib/test/e2e ./agentd/e2e ./contrib/test/moving ./planed/cli ./core/cli/clitest ./core/... ./planed/... ./...
   ;;
 rest)
-  make --no-print-directory --old-file=build artifacts >/dev/null
+  # Each further platform compiles the standard library twice. The tests under qemu and the linter compile for the others too.
+  if [ "${FLEET_RELEASES:-}" = all ]; then make --no-print-directory --old-file=build artifacts >/dev/null; fi
   contrib/test/portable.sh
   FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -resume $left -- $flags -count=1
   ;;

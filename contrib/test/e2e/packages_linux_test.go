@@ -56,7 +56,7 @@ func (s *station) local(name string, args ...string) {
 }
 
 // make runs a Makefile target with the programs that are already built, and returns the number of artifacts. Under
-// `make test-all`, the artifacts of all platforms are used. Otherwise, only the one for this platform is used.
+// `make test-releases`, the artifacts of all platforms are used. Otherwise, only the one for this platform is used.
 func (s *station) make(args ...string) (artifacts int) {
 	s.t.Helper()
 	built, _ := filepath.Glob(bin + "/artifacts/*.json")

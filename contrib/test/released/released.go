@@ -153,7 +153,7 @@ mkdir -p -m 700 "$3/.keys"
 cp "$6" "$3/.keys/artifact-sign"
 cp "$6.pub" "$3/.keys/artifact-sign.pub"
 unset FLEET_SIGN_KEY
-GOGC=400 make -C "$3" -s VERSION="$4" "$5"`
+make -C "$3" -s VERSION="$4" "$5"`
 	cmd := exec.CommandContext(ctx, "sh", "-c", script, "sh", root, r.Commit, dir, r.Version, "artifact-linux-"+runtime.GOARCH, sign)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
