@@ -78,7 +78,14 @@ func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
 	old = w.show("box").ID
 	w.sh(h, "dana", wipe)
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
-	w.fails(0, "deleted the old machine "+old, append([]string{"install", "--replace"}, w.dest(h, "dana")...)...)
+	at := w.atTerminal(append([]string{"install", "--replace"}, w.dest(h, "dana")...)...)
+	for _, question := range []string{"keeps the name box", "Delete that machine"} {
+		w.screen(&at.screen, question)
+		at.keys.Write([]byte("yes\n"))
+	}
+	if exit := <-at.exit; exit != 0 || !strings.Contains(at.screen.String(), "deleted the old machine "+old) {
+		t.Fatalf("exit %d: %s", exit, at.screen.String())
+	}
 	w.shows("box", "ls", "-l", "role=web")
 
 	w.must("fleet", "workspace", "create", "box", "work")

@@ -229,7 +229,7 @@ func (a *approval) confirm(ctx context.Context) error {
 		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), view.Pairs(given))
 	}
 	if !a.catchUp.WithEach {
-		c.Notef("They get no secrets, unless you are sure of them and add --with-each.")
+		c.Notef("They get no --each or --env-file, unless you trust them and add --with-each.")
 	}
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")

@@ -6,18 +6,44 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// formerName returns the name that a reinstalled server has had, or "". The new machine would otherwise get the server's host
-// name, and fleet would not see which machine it replaces.
-func formerName(ctx context.Context, e *env.Env, p *operator.Plane, client *planeclient.Client, o install.Options) string {
+// takeFormerName returns the name that a reinstalled server has had, or "". The new machine would otherwise get the server's host
+// name, and fleet would not see which machine it replaces. An address can also pass to another device, so the person must
+// have typed the old machine's ID, or agree.
+func (opts *installOptions) takeFormerName(ctx context.Context, e *env.Env, p *operator.Plane, client *planeclient.Client, o install.Options) (string, error) {
+	typedID := wire.IsMachineID(opts.host)
+	if !typedID && (!o.Replace || o.TypedName() != "") {
+		return "", nil
+	}
+	old, found := formerMachine(ctx, e, p, client, o)
+	prompt := asker(e.Call, opts.yes, func() {})
+	switch {
+	case !found, typedID && old.ID != opts.host:
+		return "", nil
+	case typedID:
+		return old.Name, nil
+	case prompt == nil:
+		e.Call.Notef("fleet: the machine %s was at this address, and stays; only --name %[1]s would replace it", old.Name)
+		return "", nil
+	}
+	agreed, err := prompt(ctx, "The machine "+old.Name+" was at this address, and no longer runs.", "Is this the same server, so that it keeps the name "+old.Name)
+	if !agreed {
+		return "", err
+	}
+	return old.Name, nil
+}
+
+// formerMachine returns the only machine that has a link to the install's server and account, if it no longer runs.
+func formerMachine(ctx context.Context, e *env.Env, p *operator.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
 	route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
-	if err != nil || o.Name != "" || o.TypedName() != "" { // the install reports the error
-		return ""
+	if err != nil { // the install reports it
+		return old, false
 	}
 	links := slices.DeleteFunc(ask.KnownLinks(p), func(l operator.Link) bool {
 		sameAccount := l.Sudo() == o.Sudo && (o.Sudo || l.Account == route.Target.User)
@@ -28,15 +54,12 @@ func formerName(ctx context.Context, e *env.Env, p *operator.Plane, client *plan
 		return err != nil || serverOf(its) != serverOf(route)
 	})
 	if len(links) != 1 {
-		return ""
+		return old, false
 	}
 	entry, err := p.Entries().Get(links[0].Machine)
 	if err != nil || entry.Labels[naming.UnconfirmedLabel] != "" { // the install would confirm a name that the machine has chosen
-		return ""
+		return old, false
 	}
-	old, err := client.Machine(ctx, links[0].Machine)
-	if err != nil || install.Running(old) || old.Name != links[0].Name {
-		return ""
-	}
-	return old.Name
+	old, err = client.Machine(ctx, links[0].Machine)
+	return old, err == nil && !install.Running(old) && old.Name == links[0].Name
 }

@@ -65,7 +65,7 @@ The script then begins with fleet login URL --key FILE, which asks nothing.
 
 ` + releasing.CatchUpHelp + `
 
---replace moves a machine from another plane to this one. It also deletes an absent machine
+--replace moves a machine from another plane to this one. It also deletes the old machine
 of the same name, such as that of a reinstalled server, and gives its labels to the new one.
 In a team, that can be a colleague's machine.
 On a terminal, fleet asks first, except with --yes, --json or --hosts.
@@ -210,8 +210,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	}
 	// Look up IDs only, never names. Otherwise a machine could name itself after a new host, and receive the
 	// install that is meant for that host.
-	namesMachine := wire.IsMachineID(o.Host)
-	if namesMachine {
+	if wire.IsMachineID(o.Host) {
 		h, err := opts.destination.Find(ctx, c, o.Host)
 		if err != nil {
 			return err
@@ -226,8 +225,10 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 		return err
 	}
 	o.Name = cmp.Or(o.Name, moves[o.Host].Name)
-	if loggedIn && (o.Replace || namesMachine) {
-		o.Name = cmp.Or(o.Name, formerName(ctx, e, plane, client, o))
+	if loggedIn && o.Name == "" {
+		if o.Name, err = opts.takeFormerName(ctx, e, plane, client, o); err != nil {
+			return err
+		}
 	}
 
 	installer, err := e.Installer(plane, client)

@@ -197,7 +197,7 @@ func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
 				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
 		} else if !hasExample {
 			hasExample = true
-			lines = append(lines, "if its screen shows this code: fleet approve "+code+" --name NAME")
+			lines = append(lines, "if your device shows this code: fleet approve "+code+" --name NAME")
 		}
 	}
 	return lines
