@@ -35,7 +35,7 @@ func deleteCommand() *command.Command {
 		Help: `The machine's credential stops working at once, and fleet removes its link on this
 computer. With its next check, the agent learns that the machine is deleted, and stops
 checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
-The machine's history is deleted too; to keep it, first run fleet events MACHINE -o csv.
+The machine's history is deleted too; to keep it, first run fleet events MACHINE --since 3650d -o csv.
 
 At a terminal, fleet asks before it deletes a present machine that has no link, unless you
 give --yes.

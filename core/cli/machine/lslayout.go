@@ -100,7 +100,7 @@ func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 	} else if l.atTerminal {
 		extend(releasesAndLabels, "RELEASES", "LABELS")
 		g.Spare = []int{len(g.Head) - 1, len(g.Head) - 2}
-		g.Optional = slices.DeleteFunc([]int{len(g.Head) - 2, slices.Index(g.Head, "OWNER")}, func(column int) bool { return saysMuch(g, column) })
+		g.Optional = slices.DeleteFunc([]int{len(g.Head) - 2, slices.Index(g.Head, "OWNER")}, func(column int) bool { return isInformative(g, column) })
 	}
 	if shareName(machines) {
 		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortID)]} }, "ID")
@@ -111,8 +111,8 @@ func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 	return g
 }
 
-// saysMuch reports whether a column has a release, or several owners.
-func saysMuch(g *screen.Grid, column int) bool {
+// isInformative reports whether a column has a release, or several owners.
+func isInformative(g *screen.Grid, column int) bool {
 	return slices.ContainsFunc(g.Rows, func(row []screen.Cell) bool {
 		if g.Head[column] == "OWNER" {
 			return row[column].Text != g.Rows[0][column].Text

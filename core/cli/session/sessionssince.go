@@ -89,6 +89,9 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 	if shortest != "" {
 		defer c.Notef("the record of %s reaches back only to %s", shortest, since.Local().Format(time.DateTime))
 	}
+	if g.Omits(screen.Of(c)) {
+		defer c.Notef("-v adds the IDs, and a pipe gets the whole commands")
+	}
 	return g.Write(screen.Of(c))
 }
 

@@ -195,7 +195,7 @@ const disconnectScript = `pkill -f "^sshd(-session)?: .*@" 2>/dev/null; [ $? -le
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
 func (r *removeOptions) noteSudo(c *command.Call, p *operator.Plane) {
 	if slices.ContainsFunc(ask.KnownLinks(p), operator.Link.Sudo) {
-		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s is still root there, also with fleet exec.", r.Name)
+		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still be root there, also with fleet exec.", r.Name)
 	}
 }
 

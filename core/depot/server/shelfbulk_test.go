@@ -30,6 +30,9 @@ func FuzzNamedObjects(f *testing.F) { // R52
 		}
 		r.SetPathValue("id", "team")
 		named, err := server.namedObjects(r)
+		if err != nil && body == "a" {
+			t.Fatalf("a plain name is refused: %v", err)
+		}
 		var got, want []string
 		for _, l := range named {
 			got = append(got, l.Path)
