@@ -38,6 +38,9 @@ type Factory struct {
 	exchanges exchangeState
 	clients   clients
 
+	// Screen is locked while the person answers a question, so that the output of other machines does not bury it.
+	Screen sync.Mutex
+
 	joinErr  error // why a job has not got its team's directory
 	loginErr error
 	// Each of these happens once for each command.
@@ -58,7 +61,7 @@ func New(c *command.Call) *Factory {
 			f.globals.Plane = ""
 		}
 	}
-	f.Sudo = &sudo.Keeper{Person: sudo.Prompter{Call: c}, Dirs: f.Dirs}
+	f.Sudo = &sudo.Keeper{Person: sudo.Prompter{Call: c, Screen: &f.Screen}, Dirs: f.Dirs}
 	return f
 }
 

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"os"
 	"regexp"
 	"sync"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // console serializes the writes to standard output and standard error, and keeps a live count below them. It is safe
@@ -20,6 +22,8 @@ type console struct {
 	live bool // show the count
 	// onBroken, if set, is called once, when standard output cannot be written.
 	onBroken func()
+	// screen, if set, is locked while a question waits for its answer.
+	screen sync.Locker
 
 	mu         sync.Mutex
 	count      string // the latest count
@@ -43,8 +47,7 @@ func (s consoleStream) TerminalWidth() int { return command.TerminalWidth(s.text
 
 func (s consoleStream) Write(p []byte) (int, error) {
 	c := s.console
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.lockToDraw()()
 	isOutput := s.text == c.call.Stdout
 	if isOutput && c.err != nil {
 		return 0, c.err
@@ -69,6 +72,29 @@ func (s consoleStream) Write(p []byte) (int, error) {
 	return n, c.err
 }
 
+// lockToDraw waits until no question is on the screen, and takes the mutex.
+func (c *console) lockToDraw() (unlock func()) {
+	if c.screen == nil {
+		c.mu.Lock()
+		return c.mu.Unlock
+	}
+	c.screen.Lock()
+	c.mu.Lock()
+	return func() {
+		c.mu.Unlock()
+		c.screen.Unlock()
+	}
+}
+
+// screenOf returns the lock that a command's questions hold, or nil.
+func screenOf(c *command.Call) sync.Locker {
+	_, isFile := c.Stderr.Raw().(*os.File) // another console would take the lock a second time
+	if f, has := c.Factory.(*factory.Factory); has && isFile && command.IsTerminal(c.Stderr) {
+		return &f.Screen
+	}
+	return nil
+}
+
 // Broken returns an error if standard output cannot be written.
 func (c *console) Broken() error {
 	c.mu.Lock()
@@ -78,8 +104,7 @@ func (c *console) Broken() error {
 
 // SetCount replaces the live count, which only a terminal shows. An empty text removes it.
 func (c *console) SetCount(text string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.lockToDraw()()
 	if c.live {
 		c.count = printable.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20)) // a wrapped line could not be erased
 		c.redraw()

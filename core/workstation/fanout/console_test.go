@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"fleet.example/fleet/core/command"
 )
@@ -54,4 +55,29 @@ func TestCountNeverErasesOutputOfOneMachine(t *testing.T) {
 			}
 		})
 	}
+}
+
+// question is the lock of a screen. Lock waits until the person has answered.
+type question chan struct{}
+
+func (q question) Lock() { <-q }
+func (question) Unlock() {}
+
+func TestOutputWaitsForAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var shown screen
+		answered := make(question)
+		c := &console{call: &command.Call{Stderr: command.NewText(&shown)}, live: true, screen: answered}
+		go c.SetCount("N")
+		go io.WriteString(c.stderr(), "failed\n")
+		synctest.Wait()
+		if shown.Len() > 0 {
+			t.Errorf("%q has buried the question", shown.String())
+		}
+		close(answered)
+		synctest.Wait()
+		if !strings.Contains(shown.String(), "failed\n") {
+			t.Errorf("got %q after the answer", shown.String())
+		}
+	})
 }

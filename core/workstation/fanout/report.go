@@ -107,7 +107,7 @@ const widest = 28
 func NewReport(c *command.Call, machines []lookup.Machine, layout Layout) *Report {
 	live := layout.Live && command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !c.WantsJSON()
 	r := &Report{
-		console:   &console{call: c, live: live},
+		console:   &console{call: c, live: live, screen: screenOf(c)},
 		layout:    layout,
 		namesakes: map[string]int{},
 		sum:       wire.Summary{Schema: wire.SchemaSummary},

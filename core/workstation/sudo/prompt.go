@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/term"
@@ -22,7 +23,11 @@ const (
 )
 
 // Prompter is a Person at the terminal, or behind the program in SSH_ASKPASS. SSH_ASKPASS_REQUIRE chooses as in ssh(1).
-type Prompter struct{ Call *command.Call }
+type Prompter struct {
+	Call *command.Call
+	// Screen is locked while a question is at the terminal.
+	Screen sync.Locker
+}
 
 // Confirm implements Person. An askpass program must print yes, so one that only prints the password confirms nothing.
 func (p Prompter) Confirm(ctx context.Context, question string) (bool, error) {
@@ -43,11 +48,11 @@ func (p Prompter) ask(ctx context.Context, prompt string, read func(*os.File) ([
 	prefersProgram := program != "" && (require == "prefer" || require == "force")
 	if !prefersProgram && !c.NoInput() {
 		if tty, isFile := c.Stdin.(*os.File); isFile && c.Interactive() {
-			return askTerminal(ctx, tty, c.Stderr.Raw(), prompt, read)
+			return p.askTerminal(ctx, tty, c.Stderr.Raw(), prompt, read)
 		}
 		if tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil { // as below rsync
 			defer tty.Close()
-			return askTerminal(ctx, tty, tty, prompt, read)
+			return p.askTerminal(ctx, tty, tty, prompt, read)
 		}
 	}
 	if program == "" || require == "never" {
@@ -56,7 +61,9 @@ func (p Prompter) ask(ctx context.Context, prompt string, read func(*os.File) ([
 	return askProgram(ctx, program, prompt)
 }
 
-func askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+	p.Screen.Lock()
+	defer p.Screen.Unlock()
 	state, err := term.GetState(int(tty.Fd()))
 	if err != nil {
 		return nil, err
