@@ -190,7 +190,7 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 
 // disconnectScript ends the SSH connections that the agent's account may end. For root these are everybody's, so they include
 // those that have passed sudo. Only the process of a connection has "@" in its title. fleet's sessions survive that.
-const disconnectScript = `pkill -f "^sshd(-session)?: .*@" 2>/dev/null; [ $? -le 1 ]`
+const disconnectScript = `pkill -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
 
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
 func (r *removeOptions) noteSudo(c *command.Call, p *operator.Plane) {
@@ -221,6 +221,7 @@ func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined
 	default:
 		c.Notef("%sSSH connections that are open stay open, also %s's. This ends everybody's:", commitFirst(v), opts.Name)
 		c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
+		c.Notef("Shells and commands keep running. To list them: fleet sessions --all --running")
 		c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
 	}
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {

@@ -159,7 +159,7 @@ func (doc teamDoc) print(c *command.Call, p *operator.Plane) error {
 	}
 	switch {
 	case v.Mode().HasChain():
-		printChain(c, v)
+		printChain(c, v, p.Login().HasLimitedKey())
 	case v.Behind && operator.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
 	case !v.Behind && len(doc.Ignored) > 0:

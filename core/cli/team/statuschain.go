@@ -14,7 +14,7 @@ import (
 )
 
 // printChain says what is left to do in the directory of a team with a chain.
-func printChain(c *command.Call, v *teamdir.View) {
+func printChain(c *command.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.Sides {
 		c.Stdout.Printf("fork: %s has signed list %d, which this computer has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
 	}
@@ -37,7 +37,9 @@ func printChain(c *command.Call, v *teamdir.View) {
 		c.Stdout.Printf("Until then, this computer gives out no list, and only machines that have its list run its orders.\n")
 	}
 	if advice := factory.Of(c).Dirs.TeamKeyAdvice(v); advice != "" {
-		c.Stdout.Printf("%s\n", advice)
+		if !isLimited { // a limited key needs no key of the team
+			c.Stdout.Printf("%s\n", advice)
+		}
 		return
 	}
 	var waiting []string

@@ -144,7 +144,7 @@ func delayWords(reason string) string {
 	case wire.OrderWaitsCanary:
 		return "the other machines wait until the canaries have succeeded"
 	case wire.OrderWaitsPlace:
-		return "the other machines wait for their turn; --parallel and --max-failed limit how many run at once"
+		return "the other machines wait for their turn; see fleet help rollouts"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
 	case wire.OrderWaitsRelease:
