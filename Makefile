@@ -105,7 +105,7 @@ test: ## run the unit tests, the scripts, the guides and some tests on hosts, in
 test-all: test ## make test, and then the slow tests that it has left
 	contrib/test/run.sh rest
 
-test-releases: ## make test-all, with every release on hosts, and every platform in the packages
+test-releases: ## make test-all, with every release, every platform and the linters of packages
 	FLEET_RELEASES=all $(MAKE) --no-print-directory test-all
 
 test-quick: ## run the unit tests and the scripts that need no hosts and no root

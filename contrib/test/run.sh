@@ -15,7 +15,7 @@ cd "$(dirname "$0")/../.."
 export RAPID_SEED="${RAPID_SEED:-1}"
 left=.cache/tests-left
 # Many tests mostly wait, so more packages and more tests run at once than there are cores.
-flags='-vet=off -timeout 60m -p 4 -parallel 5'
+flags='-vet=off -timeout 80m -p 4 -parallel 5'
 if [ "${RACE:-}" = 1 ] || [ "${1:-}" = race ]; then
   flags="$flags -race"
   CGO_ENABLED=1

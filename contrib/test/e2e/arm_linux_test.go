@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 func TestArm64UnderEmulation(t *testing.T) { // R3
+	tier.BeforeRelease(t)
 	t.Parallel()
 	testUnderEmulation(t, "arm64", "qemu-aarch64", "aarch64")
 }

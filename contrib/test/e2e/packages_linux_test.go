@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // station is a lab host on which fleet itself is installed. It runs the plane as a service. The account
@@ -210,7 +211,10 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 	s := newStation(t)
 	artifacts := s.make("packages", "COMPRESSION=none", "CLI_PLATFORMS=darwin-arm64", "DIST="+s.h.Root()+"/root/dist")
 	s.checkMacArchive()
-	s.checkLinters()
+	t.Run("linters", func(t *testing.T) {
+		tier.BeforeRelease(t)
+		(&station{world: s.world.as(t), h: s.h}).checkLinters()
+	})
 	s.as("root", fmt.Sprintf(`cd dist
 sha256sum -c SHA256SUMS
 ssh-keygen -Y check-novalidate -n fleet-packages -s SHA256SUMS.sig <SHA256SUMS

@@ -112,8 +112,8 @@ func (r Release) Need(t testing.TB) Programs {
 // only make test-releases runs them for the releases between the oldest and the latest. A test of stored data calls Need.
 func (r Release) NeedBeside(t testing.TB) Programs {
 	t.Helper()
-	if r != First && r != Latest && os.Getenv("FLEET_RELEASES") != "all" {
-		t.Skip("left to make test-releases")
+	if r != First && r != Latest {
+		tier.BeforeRelease(t)
 	}
 	return r.Need(t)
 }

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -20,6 +21,9 @@ func TestRollingUpgradeFromRelease(t *testing.T) { // R23, R38
 }
 
 func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
+	if release != released.Second && release != released.Latest { // Second has the first schema
+		tier.BeforeRelease(t)
+	}
 	old, now := release.Need(t).Planed(), bin+"/planed"
 	w := newWorldOf(t, old, pgtest.NewDatabase(t), patient)
 	tr := w.startTraffic()

@@ -89,7 +89,8 @@ func Build(ctx context.Context, dir string, names ...string) error {
 		}
 	}
 	for _, name := range names {
-		cmd := exec.CommandContext(ctx, "go", "build", "-overlay", list, "-o", filepath.Join(dir, name), "fleet.example/fleet/cmd/"+name)
+		// Nearly all packages import time, and must be compiled again. That is faster without optimization.
+		cmd := exec.CommandContext(ctx, "go", "build", "-gcflags", "all=-N -l -dwarf=false", "-overlay", list, "-o", filepath.Join(dir, name), "fleet.example/fleet/cmd/"+name)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("cannot build %s: %w: %s", name, err, out)
