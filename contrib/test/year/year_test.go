@@ -11,6 +11,7 @@ import (
 	"maps"
 	"net"
 	"os"
+	"os/exec"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -68,12 +69,20 @@ func TestYear(t *testing.T) {
 	}
 }
 
-// Some faults need a long history, so these years have all events.
+// Some faults need a long history, so these years have all events. Each gets a process of its own, so that they run in parallel.
 func TestFullYears(t *testing.T) {
 	tier.Slow(t)
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, seed := range []int{1101, 1102, 1103, 1104, 1105, 1109, 1114, 1143} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inWorld(t, seed, func(w *world) { w.playYear(1) })
+			t.Parallel()
+			out, err := exec.CommandContext(t.Context(), program, "-test.run=^TestYear$", "-test.v", "-hands=1", fmt.Sprint("-seeds=", seed)).CombinedOutput()
+			if err != nil || !strings.Contains(string(out), fmt.Sprint("--- PASS: TestYear/", seed)) {
+				t.Errorf("%v: %s", err, out)
+			}
 		})
 	}
 }
