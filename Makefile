@@ -99,7 +99,7 @@ demo: ## run the main job on two hosts of its own, in under two minutes
 	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
 	contrib/demo/demo.sh
 
-test: ## run the unit tests, the scripts, the guides and some tests on hosts, in under ten minutes
+test: ## run the unit tests, the scripts, the guides and some tests on hosts, in 10 to 15 minutes
 	contrib/test/run.sh first
 
 test-all: test ## make test, and then the slow tests that it has left

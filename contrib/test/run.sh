@@ -4,7 +4,7 @@
 #   quick  what needs no hosts and no root
 #   first  all tests that do not call tier.Slow
 #   rest   the tests that the last run of "first" has left, with the programs that it has built
-#   race   the short tests of the product's packages in "first", with the race detector
+#   race   the short tests in "first" of the product's packages that have goroutines, with the race detector
 #
 # As root on Linux, the end-to-end tests start their own hosts. Tests that cannot run here are skipped, and the
 # last lines list them with the reasons. RACE=1 enables the race detector in every mode.
@@ -44,7 +44,11 @@ rest)
   FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -resume $left -- $flags -count=1
   ;;
 race)
-  FLEET_TIER=first exec go run ./contrib/test/testrun -- $flags -short -p 3 ./agentd/e2e ./core/... ./agentd/... ./planed/... ./plugins/... ./transports/...
+  # A package without goroutines and locks is covered by its callers. The scripts of clitest run programs that lack the detector.
+  packages=$(grep -rlE --include='*.go' '(^|[[:space:]])go (func|[A-Za-z_.]+\()|\.Go\(|AfterFunc|"sync(/atomic)?"' agentd core planed plugins transports |
+    xargs dirname | sort -u | grep -vE '/clitest$|/testdata/' | sed 's|^|./|')
+  # This test has one goroutine, and needs two minutes with the detector.
+  FLEET_TIER=first exec go run ./contrib/test/testrun -- $flags -short -p 3 -skip '^TestLimiterForgetsSources$' ./agentd/e2e $packages
   ;;
 *)
   echo "usage: contrib/test/run.sh quick|first|rest|race" >&2
