@@ -29,7 +29,7 @@ func (opts *installOptions) takeFormerName(ctx context.Context, e *env.Env, p *o
 	case typedID:
 		return old.Name, nil
 	case prompt == nil:
-		e.Call.Notef("fleet: the machine %s was at this address, and stays; only --name %[1]s would replace it", old.Name)
+		e.Call.Notef("fleet: the machine %s was at this address; the new machine is not given that name without --name %[1]s", old.Name)
 		return "", nil
 	}
 	agreed, err := prompt(ctx, "The machine "+old.Name+" was at this address, and no longer runs.", "Is this the same server, so that it keeps the name "+old.Name)
