@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/hostshell"
 )
 
@@ -22,12 +23,12 @@ import (
 //
 //   - Losing the connection frees the install lock. The upload continues only if the lock file is unchanged,
 //     because then no other installer has changed the installation.
-//   - SFTP writes out of order, so the length of the file proves nothing. The upload keeps all blocks before
-//     the first one with a wrong hash. The "verify" step checks the result as always (R3).
+//   - A distant host gets several parts of the file at once, so the file's length proves nothing. The upload keeps
+//     each block that has the right hash, and fills the gaps. The "verify" step checks the result as always (R3).
 //   - The old connection may still be open on the server. Late writes on it are harmless, because they go to
 //     a file that has been replaced.
 const (
-	resumeBlock = 256 << 10
+	resumeBlock = ssh.UploadBlock
 	maxStalls   = 3                // give up after this many connections in a row make no progress
 	redialFor   = 30 * time.Second // how long reconnect keeps trying
 	aliveWithin = 5 * time.Second
@@ -58,12 +59,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 			return "", fmt.Errorf("cannot continue the upload after a lost connection: %w", err)
 		}
 		var kept int64
-		kept, err = c.keepBlocks(ctx, to, f, size)
-		if err == nil && kept < size {
-			rest := io.TeeReader(io.NewSectionReader(f, kept, size-kept), &meter{kept, size, c.env.Sent})
-			_, err = c.RunOK(ctx, hostshell.Script{Args: []string{to}, Stdin: rest, StdinSize: size - kept,
-				Timeout: steps.StepTimeout, Body: `cat >> "$1" || { rm -f "$1"; exit 1; }`})
-		}
+		kept, err = c.completeUpload(ctx, to, f)
 		stalls++
 		if kept > best {
 			best = kept
@@ -123,40 +119,95 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 	return res.Stdout, lock.Outcome(res.Exit, res.Stderr)
 }
 
-// keepScript truncates the file $1 at the first block with a wrong hash, and prints the number of blocks that
-// remain. $2 is the size of a block. Standard input lists the expected block hashes, one per line.
+// fillScript writes its input into the file $1, from block number $3 on. $2 is the size of a block.
+const fillScript = `dd of="$1" bs="$2" seek="$3" conv=notrunc || { rm -f "$1"; exit 1; }`
+
+// completeUpload sends what a partial upload lacks. It returns the number of bytes that were already there, even if
+// it then fails to send the others.
+func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
+	gaps, err := c.keepBlocks(ctx, partial, f)
+	if err != nil {
+		return 0, err
+	}
+	kept = f.Size()
+	for _, g := range gaps {
+		kept -= g.length
+	}
+	progress := &meter{kept, f.Size(), c.env.Sent}
+	for _, g := range gaps {
+		_, err := c.RunOK(ctx, hostshell.Script{
+			Body:      fillScript,
+			Args:      []string{partial, strconv.Itoa(resumeBlock), strconv.FormatInt(g.offset/resumeBlock, 10)},
+			Stdin:     io.TeeReader(io.NewSectionReader(f, g.offset, g.length), progress),
+			StdinSize: g.length,
+			Timeout:   steps.StepTimeout,
+		})
+		if err != nil {
+			return kept, err
+		}
+	}
+	return kept, nil
+}
+
+// keepScript replaces the file $1 with a copy of those blocks that have the right hash. $2 is the size of a block.
+// Standard input lists the expected hashes, one per line. For each, the script prints + if it has kept the block,
+// or - if not.
 const keepScript = steps.Hashing + `
 umask 077
 cd "${1%/*}" || exit 1
 trap 'rm -f .incoming-block .incoming-kept' EXIT
 true > .incoming-kept || exit 1
 n=0
-while read -r sum && dd if="$1" of=.incoming-block bs="$2" skip="$n" count=1 2>/dev/null && echo "$sum  .incoming-block" | check_sums; do
-  cat .incoming-block >> .incoming-kept || exit 1
+while read -r sum; do
+  if dd if="$1" of=.incoming-block bs="$2" skip="$n" count=1 2>/dev/null && echo "$sum  .incoming-block" | check_sums; then
+    dd if=.incoming-block of=.incoming-kept bs="$2" seek="$n" conv=notrunc 2>/dev/null || exit 1
+    printf %s +
+  else
+    printf %s -
+  fi
   n=$((n + 1))
 done
-mv -f .incoming-kept "$1" && echo "$n"`
+mv -f .incoming-kept "$1"`
 
-// keepBlocks truncates the partial upload to the leading blocks that match the archive, and returns the new
-// length in bytes.
-func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.SectionReader, size int64) (int64, error) {
+// keepBlocks reduces the partial upload to the blocks that match the archive, and returns what is missing.
+func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.SectionReader) ([]gap, error) {
 	const maxBlocks = 1000 // keeps the list of hashes within the size limit for script input
 	var sums []byte
-	blocks := min(size/resumeBlock, maxBlocks)
+	blocks := min(f.Size()/resumeBlock, maxBlocks)
 	for i := range blocks {
 		h := sha256.New()
 		if _, err := io.Copy(h, io.NewSectionReader(f, i*resumeBlock, resumeBlock)); err != nil {
-			return 0, fmt.Errorf("cannot read artifact: %w", err)
+			return nil, fmt.Errorf("cannot read artifact: %w", err)
 		}
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
 	out, err := c.RunOK(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	n, err := strconv.ParseInt(strings.TrimSpace(string(out)), 10, 64)
-	if err != nil || n < 0 || n > blocks {
-		return 0, fmt.Errorf("the machine reports an invalid number of uploaded blocks: %.20q (expected at most %d)", out, blocks)
+	marks := strings.TrimSpace(string(out))
+	if int64(len(marks)) != blocks {
+		return nil, fmt.Errorf("the machine reports an invalid list of uploaded blocks: %.20q (expected %d blocks)", out, blocks)
 	}
-	return n * resumeBlock, nil
+	return findGaps(marks, f.Size()), nil
+}
+
+// gap is a range of bytes that a partial upload lacks. It begins at a block.
+type gap struct{ offset, length int64 }
+
+// findGaps returns the ranges of a file that the output of keepScript does not mark as kept.
+func findGaps(marks string, size int64) []gap {
+	var gaps []gap
+	for offset := int64(0); offset < size; offset += resumeBlock {
+		if block := int(offset / resumeBlock); block < len(marks) && marks[block] == '+' {
+			continue
+		}
+		length := min(resumeBlock, size-offset)
+		if last := len(gaps) - 1; last >= 0 && gaps[last].offset+gaps[last].length == offset {
+			gaps[last].length += length
+		} else {
+			gaps = append(gaps, gap{offset, length})
+		}
+	}
+	return gaps
 }

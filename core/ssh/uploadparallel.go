@@ -38,6 +38,10 @@ const (
 	minPart = 1 << 20
 )
 
+// UploadBlock is the unit in which a caller can resume an upload, in bytes. Each part of a file begins at a multiple
+// of it, so an interrupted part leaves only its last block incomplete.
+const UploadBlock = 256 << 10
+
 // planUpload chooses the plan for a file of the given size.
 func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
 	w := near
@@ -54,7 +58,8 @@ func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
 // the server refuses some channels, the remaining parts are sent afterwards over a channel that did open.
 func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r io.ReaderAt, size int64, progress func(int64)) (err error) {
 	tell := shared(progress)
-	part := (size + int64(w.channels) - 1) / int64(w.channels)
+	blocks := (size + UploadBlock - 1) / UploadBlock
+	start := func(part int) int64 { return min(size, blocks*int64(part)/int64(w.channels)*UploadBlock) }
 	clients, refused := make([]*sftp.Client, w.channels), make([]error, w.channels)
 	defer func() { c.closeClients(clients, err != nil) }()
 	send := func(ctx context.Context, cl *sftp.Client, i int) (err error) {
@@ -67,11 +72,11 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 		// Do not close the file explicitly: that costs a round trip, and closing the channel closes the file
 		// anyway. No error is missed, because every write is acknowledged and the file's hash is verified
 		// afterwards.
-		from := min(int64(i)*part, size)
+		from := start(i)
 		if _, err := f.Seek(from, io.SeekStart); err != nil {
 			return err
 		}
-		length := min(part, size-from)
+		length := start(i+1) - from
 		return (&sized{r: io.NewSectionReader(r, from, length), left: length, progress: tell()}).into(f)
 	}
 	g, gctx := errgroup.WithContext(ctx)

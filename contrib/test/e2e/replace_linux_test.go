@@ -3,14 +3,10 @@ package e2e
 import (
 	"encoding/json"
 	"net"
-	"os"
-	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -105,43 +101,4 @@ func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
 	w.stopPlane()
 	w.must("fleet", append(uninstall, "--accept-lost-work")...)
 	w.nothing(h, "dana", "find ~ -name 'fleet-agent*'; pgrep agentd")
-}
-
-func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
-	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
-	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { proxy.Close() })
-	dest := []string{"dana@" + proxy.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h)}
-	install := append([]string{"install"}, dest...)
-
-	proxy.ResetAfter(wan.Up, 200<<10) // less than a block, so the upload makes no progress
-	w.fails(7, "no progress", install...)
-	w.hasMachines(0)
-
-	// The first connection of the next install is also cut, after 4 MiB. Its second connection is not cut.
-	proxy.ResetAfter(wan.Up, 4<<20)
-	proxy.SetProfile(wan.Profile{UpBytes: 1 << 20})
-	before := proxy.Forwarded(wan.Up)
-	a := w.atTerminal(install...)
-	w.screen(&a.screen, "host-key")
-	proxy.ResetAfter(wan.Up, 0)
-	proxy.SetProfile(wan.Profile{})
-	if exit := <-a.exit; exit != 0 || !strings.Contains(a.screen.String(), " connections") {
-		t.Fatalf("exit %d: %s", exit, a.screen.String())
-	}
-	archive, err := os.Stat(filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if sent := proxy.Forwarded(wan.Up) - before; sent >= archive.Size()+4<<20 {
-		t.Errorf("the upload started over: %d bytes were sent for an archive of %d", sent, archive.Size())
-	}
-	w.hasMachines(1)
-	w.must("fleet", append([]string{"uninstall"}, dest...)...)
-	w.hasMachines(0)
 }

@@ -17,11 +17,17 @@ type chunk struct {
 	end  bool // the sender closed its sending direction
 }
 
+// limit says after how many bytes a connection stops, and how.
+type limit struct {
+	bytes  int64 // 0 means never
+	silent bool  // the connection is not reset
+}
+
 // pair is one client connection and its server connection.
 type pair struct {
 	proxy          *Proxy
 	client, server *net.TCPConn
-	limits         [2]int64
+	limits         [2]limit
 	once, forget   sync.Once
 	done           chan struct{} // closed when the pair was reset or closed
 	forgotten      chan struct{} // closed by Forget; no data is forwarded afterwards
@@ -118,7 +124,7 @@ func (c *pair) write(d Direction, queue <-chan chunk) {
 			return
 		}
 		data, last := ch.data, false
-		if limit := c.limits[d]; limit > 0 && sent+int64(len(data)) >= limit {
+		if limit := c.limits[d].bytes; limit > 0 && sent+int64(len(data)) >= limit {
 			data, last = data[:limit-sent], true
 		}
 		if !c.deliver(d, to, data) {
@@ -126,6 +132,11 @@ func (c *pair) write(d Direction, queue <-chan chunk) {
 			return
 		}
 		sent += int64(len(data))
+		if last && c.limits[d].silent {
+			c.forget.Do(func() { close(c.forgotten) })
+			<-c.done
+			return
+		}
 		if last {
 			c.drainAndReset(to)
 			return

@@ -50,7 +50,7 @@ type Proxy struct {
 	profile   Profile
 	flow      chan struct{} // a closed channel lets data flow; an open channel stalls it
 	conns     map[*pair]bool
-	resets    [2]int64 // number of bytes after which a new connection is reset, by direction; 0 means never
+	limits    [2]limit // for new connections, by direction
 	swallow   *Swallow
 	refuse    bool
 	forwarded [2]int64
@@ -128,7 +128,15 @@ func (x *Proxy) Flow() {
 func (x *Proxy) ResetAfter(d Direction, n int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.resets[d] = n
+	x.limits[d] = limit{bytes: n}
+}
+
+// ForgetAfter is like ResetAfter, but the connection stays open and silent, as after Forget. The
+// receiver can therefore process all n bytes.
+func (x *Proxy) ForgetAfter(d Direction, n int64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.limits[d] = limit{bytes: n, silent: true}
 }
 
 // Refuse sets whether the proxy resets every new connection before it forwards a byte.
@@ -238,7 +246,7 @@ func (x *Proxy) accept() {
 func (x *Proxy) serve(client *net.TCPConn) {
 	x.mu.Lock()
 	p, refuse := x.profile, x.refuse
-	c := &pair{proxy: x, client: client, limits: x.resets, done: make(chan struct{}), forgotten: make(chan struct{})}
+	c := &pair{proxy: x, client: client, limits: x.limits, done: make(chan struct{}), forgotten: make(chan struct{})}
 	x.mu.Unlock()
 	if refuse {
 		c.reset()
