@@ -119,11 +119,12 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 	return res.Stdout, lock.Outcome(res.Exit, res.Stderr)
 }
 
-// fillScript writes its input into the file $1, from block number $3 on. $2 is the size of a block.
-const fillScript = `dd of="$1" bs="$2" seek="$3" conv=notrunc || { rm -f "$1"; exit 1; }`
+// fillScript writes its input into the file $1, from block number $3 on. $2 is the size of a block. It captures
+// dd's statistics, because printing them to a lost connection would make dd fail, and so remove the file.
+const fillScript = `said=$(dd of="$1" bs="$2" seek="$3" conv=notrunc 2>&1) || { rm -f "$1"; echo "$said" >&2; exit 1; }`
 
 // completeUpload sends what a partial upload lacks. It returns the number of bytes that were already there, even if
-// it then fails to send the others.
+// it then fails to send the remaining bytes.
 func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
 	gaps, err := c.keepBlocks(ctx, partial, f)
 	if err != nil {
@@ -149,25 +150,27 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 	return kept, nil
 }
 
-// keepScript replaces the file $1 with a copy of those blocks that have the right hash. $2 is the size of a block.
+// keepScript replaces the file $1 with a copy of the blocks that have the right hash. $2 is the size of a block.
 // Standard input lists the expected hashes, one per line. For each, the script prints + if it has kept the block,
 // or - if not.
 const keepScript = steps.Hashing + `
 umask 077
 cd "${1%/*}" || exit 1
-trap 'rm -f .incoming-block .incoming-kept' EXIT
-true > .incoming-kept || exit 1
+block=.incoming-block.$$
+kept=.incoming-kept.$$
+trap 'rm -f "$block" "$kept"' EXIT
+true > "$kept" || exit 1
 n=0
 while read -r sum; do
-  if dd if="$1" of=.incoming-block bs="$2" skip="$n" count=1 2>/dev/null && echo "$sum  .incoming-block" | check_sums; then
-    dd if=.incoming-block of=.incoming-kept bs="$2" seek="$n" conv=notrunc 2>/dev/null || exit 1
+  if dd if="$1" of="$block" bs="$2" skip="$n" count=1 2>/dev/null && echo "$sum  $block" | check_sums; then
+    dd if="$block" of="$kept" bs="$2" seek="$n" conv=notrunc 2>/dev/null || exit 1
     printf %s +
   else
     printf %s -
   fi
   n=$((n + 1))
 done
-mv -f .incoming-kept "$1"`
+mv -f "$kept" "$1"`
 
 // keepBlocks reduces the partial upload to the blocks that match the archive, and returns what is missing.
 func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.SectionReader) ([]gap, error) {

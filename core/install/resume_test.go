@@ -67,6 +67,26 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 	}
 }
 
+func TestResumedUploadSurvivesAnotherLostConnection(t *testing.T) {
+	reader, lost, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lost.Close()
+	reader.Close()
+	file := filepath.Join(t.TempDir(), "archive")
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", fillScript, "sh", file, strconv.Itoa(resumeBlock), "0")
+	cmd.Stdin = bytes.NewReader([]byte("a part"))
+	cmd.Stdout = lost
+	cmd.Stderr = lost
+	if err := cmd.Run(); err != nil {
+		t.Error(err)
+	}
+	if got, err := os.ReadFile(file); string(got) != "a part" {
+		t.Errorf("the file holds %q: %v", got, err)
+	}
+}
+
 func FuzzFindGaps(f *testing.F) {
 	f.Add("+--+", uint32(4*resumeBlock+1))
 	f.Add("+\xff++", uint32(resumeBlock))

@@ -142,6 +142,7 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	})
 	proxy.Reset()
 	proxy.SetProfile(wan.Profile{})
+	w.installLockIsFree(h, "dana")
 	w.must("fleet", install...)
 	w.startMux()
 

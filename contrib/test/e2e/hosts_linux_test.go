@@ -66,6 +66,18 @@ func (w *world) reinstall(h *lab.Host, account string) {
 	})
 }
 
+// installLockIsFree waits until the shell of an install whose connection was reset has ended.
+func (w *world) installLockIsFree(h *lab.Host, account string) {
+	w.t.Helper()
+	w.poll("the install lock", func() error {
+		const script = `find ~ -name install.lock -exec cat {} + | while read -r pid rest; do [ ! -d /proc/$pid ] || echo $pid; done`
+		if holder := w.sh(h, account, script); holder != "" {
+			return fmt.Errorf("process %s holds it", holder)
+		}
+		return nil
+	})
+}
+
 func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 	t.Parallel()
 	w := newWorld(t)

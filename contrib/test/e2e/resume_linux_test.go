@@ -34,8 +34,9 @@ func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 	proxy.ResetAfter(wan.Up, 200<<10) // less than a block, so the upload makes no progress
 	w.fails(7, "no progress", install...)
 	w.hasMachines(0)
+	w.installLockIsFree(h, "dana")
 
-	// A near host gets the archive from its beginning. A distant host gets eight parts at once, and each of them
+	// A near host gets the archive in one part. A distant host gets eight parts at once, and each of them
 	// can end in an incomplete block of 256 KiB.
 	const cutAfter, sentAgain = 6 << 20, 3 << 20
 	for _, delay := range []time.Duration{0, 25 * time.Millisecond} {
@@ -43,10 +44,11 @@ func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 		proxy.ForgetAfter(wan.Up, cutAfter)
 		before := proxy.Forwarded(wan.Up)
 		a := w.atTerminal(install...)
-		w.hasReceived(h, "dana", cutAfter-512<<10) // the rest is for the protocols and the earlier steps
+		w.hasReceived(h, "dana", cutAfter-512<<10) // 512 KiB allow for protocol overhead and earlier steps
 		proxy.ForgetAfter(wan.Up, 0)
 		proxy.Reset()
-		if exit := <-a.exit; exit != 0 || !strings.Contains(a.screen.String(), " connections") {
+		w.screen(&a.screen, " connections")
+		if exit := <-a.exit; exit != 0 {
 			t.Fatalf("delay %v: exit %d: %s", delay, exit, a.screen.String())
 		}
 		if sent := proxy.Forwarded(wan.Up) - before; sent >= archive.Size()+sentAgain {
