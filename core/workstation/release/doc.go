@@ -4,10 +4,11 @@
 //
 // A release is a chain of revisions. A revision is a version, a promotion of a version to more machines, new entries for
 // some machines, or the removal of the release. Its number is the time of signing. A rollback publishes an earlier version
-// under a new number. A ring is the machines that one selection chooses. An entry is one machine's file of --each, usually
-// a secret, and a set is the entries that were published together. A member has a full key, and a job has a limited key.
-// A verdict is a signed record of a version's state, and a claim is a job's verdict. Each retry of a version's batch begins
-// a new round. A mark is the name and number that machines see; a promotion has the mark of its version.
+// under a new number. A ring is the machines that one selection chooses. A pilot is a machine that gets a version before
+// its promotion. An entry is one machine's file of --each, usually a secret, and a set is the entries that were published
+// together. A member has a full key, and a job has a limited key. A verdict is a signed record of a version's state, and a
+// claim is a job's verdict. Each retry of a version's batch begins a new round. A mark is the name and number that
+// machines see; a promotion has the mark of its version.
 //
 // # The life of a version
 //
@@ -31,7 +32,7 @@
 //
 //	State      A new machine gets       The state ends with
 //	unproven   the version before it    the results of the canaries, or a cancellation
-//	good       this version             --max-failed failures, or a cancellation of its batch
+//	good       this version             signed failures (row 5), a cancellation, or the loss of its proof (row 11)
 //	failed     the version before it    a retry
 //	cancelled  the version before it    a retry
 //	undecided  nothing                  fleet release keep, a member's cancellation, or a retry
@@ -50,7 +51,8 @@
 //
 // A machine should have the latest good version that selects it (rings.go). With that version it gets the latest entry for
 // its name or for one of its labels, from the sets that the version may use (entrychoice.go, entrylabels.go). If the version
-// has entries and the machine has none, the machine gets no order. A frozen machine keeps its version (freeze.go).
+// has entries and the machine has none, the machine gets no order. A frozen machine keeps its version, if it has one
+// (freeze.go). An unconfirmed machine is not selected by its name, and gets no version that has secrets (obstacle.go).
 //
 // # Format
 //

@@ -46,7 +46,7 @@ func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease
 	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, also in a rollback
 		return true
 	}
-	// The secrets of a pilot reach other machines only after it is good, and only with a later version.
+	// The secrets of a version reach other rings only after it is good, and only with a later version.
 	return isGood(v) && v.Mark().Number < installing.Mark().Number
 }
 
@@ -138,7 +138,7 @@ func (r *Release) originOf(set int64) int64 {
 }
 
 // preferLaterEntry keeps the copy in sources[0] from hiding an entry that is later than its original, such as that of a
-// pilot which was promoted after the machine had moved. The order keeps the copy's number, because the machine refuses a lower one.
+// version that was promoted after the machine had moved. The order keeps the copy's number, because the machine refuses a lower one.
 func (s *sender) preferLaterEntry(r *Release, v *Revision, m *machine, sources []*Revision, take takeEntry) error {
 	for _, source := range sources[1:] {
 		isLater := r.originOf(source.Entries) > sources[0].CopiedFrom

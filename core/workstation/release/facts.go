@@ -20,7 +20,7 @@ type facts struct {
 	keptByMember     bool   // with fleet release keep, and no retry has followed
 	recorderIsMember bool   // the signer is still a full member
 
-	// No signature proves these.
+	// These lack the signed result or verdict that would settle them.
 	resultsForgotten bool   // the plane no longer has a successful result
 	endReported      bool   // the plane, a job or a narrowed key says that the version has ended
 	oldJobEnd        string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""

@@ -254,7 +254,7 @@ func (r *Release) inheritEntries(v *Revision) error {
 		return nil
 	}
 	before := r.history()[0]
-	if r.rings { // the entries of a pilot that has failed, or is still being tried, do not spread to other rings
+	if r.rings { // the entries of a version that has failed, or is still being tried, do not spread to other rings
 		before = cmp.Or(find(r.history(), func(other *Revision) bool {
 			return other.Entries != 0 && (other.state == Good || !other.Rings || bytes.Equal(other.Scope, v.Scope))
 		}), before)

@@ -17,7 +17,7 @@ const (
 type judgement struct {
 	state string
 	batch *wire.Batch // nil if the plane does not have it
-	// vouchedBy is the key whose verdict is the only evidence that the version is good, or "".
+	// vouchedBy is the key whose verdict has decided that the version is good, or "".
 	vouchedBy string
 	proved    bool    // its canaries have succeeded, whatever has happened since
 	signed    results // from the plane
