@@ -93,7 +93,7 @@ func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
 	}
 	if !IsServerBackup(file) {
 		return nil, fault.New(fault.Refused, "backup_unusable", "it is not the backup of a server").
-			WithHint("for a file of planed backup FILE, see: planed help restore")
+			WithHint("if planed backup wrote this file without --server, see: planed help restore")
 	}
 	a := new(Archive)
 	a.plain, a.size, err = age.DecryptReaderAt(file, size, identity)

@@ -39,7 +39,7 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 	switch {
 	case then.Pin == here.Pin:
 	case !then.PlaneCreated.IsZero() && then.PlaneCreated.Sub(here.PlaneCreated).Abs() > time.Millisecond:
-		refusal = fault.New(fault.Refused, "other_root", "%s is the backup of another plane than the one in %s, so its machines do not trust the root there", o.Backup, o.Dir)
+		refusal = fault.New(fault.Refused, "other_root", "%s is the backup of another plane, whose machines do not trust the root certificate in %s", o.Backup, o.Dir)
 	case !here.ValidFrom.IsZero() && here.ValidFrom.Before(then.ValidFrom):
 		refusal = fault.New(fault.Refused, "other_root", "the root in %s was replaced before the backup was made; the machines trust the root %s", o.Dir, then.Pin)
 	}

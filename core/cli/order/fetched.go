@@ -154,7 +154,7 @@ func isPlainName(name string) bool { return wire.IsOrderID(name) }
 // storeArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
 func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
 	if !source.Reaches(one.Machine) {
-		return "", fault.New(fault.Refused, "no_address", "this computer does not have the machine's address for orders").
+		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files, because this computer lacks the machine's address for orders").
 			WithSteps(
 				operator.PullStep,
 				remedy.Look("", "help", "host", "audience"),

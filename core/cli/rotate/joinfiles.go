@@ -21,15 +21,15 @@ func warnOfJoinFiles(ctx context.Context, c *command.Call, plane *operator.Plane
 	files, err := joinfiles.Find(ctx, factory.TeamSession(c, plane, ""), client)
 	// The rotation itself reports a plane that is away or wants a login.
 	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
-		c.Notef("fleet: warning: cannot tell which images and admissions have the present %s: %s", materialName(kind), err)
+		c.Notef("fleet: warning: cannot tell which images and admissions contain the current %s: %s", materialName(kind), err)
 	}
 	ended := files.EndedBy(kind)
 	if len(ended.Images) > 0 {
-		c.Notef("fleet: warning: these images have the present %s, and end with it: %s\nafter the rotation, fleet prints the command that builds each one again",
+		c.Notef("fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command that builds each one again",
 			materialName(kind), fanout.Counted(ended.Images))
 	}
 	if len(ended.Admissions) > 0 {
-		c.Notef("fleet: warning: these unused admissions have the present %s, and end with it: %s\ndelete these machines, and admit them again after the rotation",
+		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\ndelete these machines, and admit them again after the rotation",
 			materialName(kind), fanout.Counted(ended.Admissions))
 	}
 	return files

@@ -56,7 +56,7 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
 	if most := wire.HighestVersion(now); st.Version > most {
-		return fault.New(fault.Refused, wire.CodeConflict, "the plane asks for a statement with version %d, but the highest version that fleet can sign at this time is %d", st.Version, most).
+		return fault.New(fault.Refused, wire.CodeConflict, "cannot sign the new URL or root: the plane asks for version %d, but this computer's clock allows at most %d", st.Version, most).
 			WithHint("check the clock of this computer, and try again in a minute; if the error persists, the plane may have been taken over")
 	}
 	known, err := s.plane.URLs()

@@ -157,7 +157,7 @@ func (t *Editor) RequireAdmin() error {
 	case !t.me.Admin:
 		return fault.New(fault.Refused, "not_an_admin", "only an administrator of the team can change its members").WithSteps(remedy.Look("to list the administrators", "team", "status"))
 	case roleOf(t.me, *key) != RoleAdmin:
-		return fault.New(fault.Refused, "not_an_admin", "your key %s is not in the list of members itself, so it cannot sign that list", t.fingerprint).
+		return fault.New(fault.Refused, "not_an_admin", "your key %s cannot change the list of members, because it has limited rights or was added with fleet team add-key", t.fingerprint).
 			WithSteps(remedy.Fix("with a key of an administrator that is in the list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
