@@ -127,23 +127,20 @@ var errNoCertifier = errors.New("the client for this plane cannot request certif
 // certify requests a certificate for h and stores it.
 func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.KeyPair) error {
 	p, _ := l.Store.Plane()
-	if p == nil {
+	cred, ok := l.Store.Present()
+	if p == nil || !ok {
 		return nil
 	}
-	return l.certifyAt(ctx, through, h, p.URL)
+	return l.certifyAt(ctx, through, cred, h, p.URL)
 }
 
 // certifyAt requests a certificate for h and stores it. `at` is the issuing plane's URL, which may be a new one
 // that the machine is still testing.
-func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.KeyPair, at string) error {
+func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Credential, h *certificate.KeyPair, at string) error {
 	r := l.MutualTLS
 	via, ok := through.(Certifier)
 	if !ok {
 		return errNoCertifier
-	}
-	cred, ok := l.Store.Present()
-	if !ok {
-		return nil
 	}
 	csr, err := h.Request()
 	if err != nil {

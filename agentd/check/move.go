@@ -119,18 +119,28 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 		return err
 	}
 	defer client.Close()
+	err = errors.New("this machine has no credential to present")
+	for _, cred := range l.Store.Candidates() {
+		if err = l.tryCredential(ctx, client, cred, p.URL, m); !errors.As(err, new(*plane.Refusal)) {
+			break
+		}
+	}
+	return err
+}
+
+// tryCredential makes the request of tryPlane with one credential.
+func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.Credential, url string, m *wire.Material) error {
 	if h := l.known(); h != nil {
-		return l.certifyAt(ctx, client, h, p.URL)
+		return l.certifyAt(ctx, client, cred, h, url)
 	}
 	f, ok := client.(credential.Fetcher)
-	cred, has := l.Store.Present()
-	if !ok || !has {
-		return errors.New("this machine has no credential to present")
+	if !ok {
+		return errors.New("this client cannot request signed statements")
 	}
 	got, want, err := f.Material(ctx, cred, m.Kind, m.Version)
 	// After a refused check, a machine with a certificate does not know which of its credentials the plane accepts.
 	if h := l.likely(); h != nil && errors.As(err, new(*plane.Refusal)) {
-		return l.certifyAt(ctx, client, h, p.URL)
+		return l.certifyAt(ctx, client, cred, h, url)
 	}
 	switch {
 	case err != nil:

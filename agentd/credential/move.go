@@ -263,6 +263,18 @@ func (s *Store) seek(ctx context.Context, f Fetcher, kind string, has int64) (*w
 	return nil, last
 }
 
+// Candidates returns the credentials with which to test a new URL or new roots. After a refusal, that is all of them:
+// the machine then presents another one, and learns nothing more if its URL stops answering.
+func (s *Store) Candidates() []Credential {
+	all := s.credentials()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.accepted != nil && len(all) > 0 {
+		return all[:1]
+	}
+	return all
+}
+
 // credentials returns the credentials on disk, without duplicates. The one that the machine presents
 // comes first.
 func (s *Store) credentials() (out []Credential) {

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -97,6 +98,9 @@ func runAbort(r *rapid.T, w *world) {
 		{hostOf(old): true, hostOf(aborted): true},
 	}).Draw(r, "unreachable")
 	shut(down)
+	if rapid.Bool().Draw(r, "only one request arrives") { // after that refusal, the machine presents its previous credential
+		w.spoil(append([]fate{deliver}, slices.Repeat([]fate{dropRequest}, 5000)...))
+	}
 	w.start(b)
 	time.Sleep(time.Duration(rapid.IntRange(0, 120).Draw(r, "minutes")) * time.Minute)
 	if !g.returnsInTime(b) {
