@@ -151,7 +151,7 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	var no *plane.Refusal
 	if errors.As(err, &no) {
 		switch {
-		case no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind || no.Code == wire.CodeRevoked:
+		case refusesCredential(err):
 			// The plane refused either the key or the bearer token. The next check uses the same token, and so shows
 			// which of the two was refused. If the plane refuses that check too, the machine tries its other
 			// credentials.

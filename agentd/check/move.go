@@ -121,11 +121,18 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 	defer client.Close()
 	err = errors.New("this machine has no credential to present")
 	for _, cred := range l.Store.Candidates() {
-		if err = l.tryCredential(ctx, client, cred, p.URL, m); !errors.As(err, new(*plane.Refusal)) {
+		if err = l.tryCredential(ctx, client, cred, p.URL, m); !refusesCredential(err) {
 			break
 		}
 	}
 	return err
+}
+
+// refusesCredential reports whether err is a plane's refusal of a credential. Other refusals, such as that of a busy
+// plane or of a foreign server, are no reason to present another one.
+func refusesCredential(err error) bool {
+	var r *plane.Refusal
+	return errors.As(err, &r) && (r.Code == wire.CodeUnauthorized || r.Code == wire.CodeBehind || r.Code == wire.CodeRevoked)
 }
 
 // tryCredential makes the request of tryPlane with one credential.

@@ -263,13 +263,13 @@ func (s *Store) seek(ctx context.Context, f Fetcher, kind string, has int64) (*w
 	return nil, last
 }
 
-// Candidates returns the credentials with which to test a new URL or new roots. After a refusal, that is all of them:
-// the machine then presents another one, and learns nothing more if its URL stops answering.
+// Candidates returns the credentials with which to test a new URL or new roots. It returns only the presented credential
+// if the plane has accepted it. Otherwise it returns all credentials, because the presented one may be outdated.
 func (s *Store) Candidates() []Credential {
 	all := s.credentials()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.accepted != nil && len(all) > 0 {
+	if len(all) > 0 && s.accepted.is(&all[0]) {
 		return all[:1]
 	}
 	return all

@@ -12,6 +12,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"math/big"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -506,4 +507,25 @@ func FuzzApply(f *testing.F) {
 			t.Errorf("%q was parsed", value)
 		}
 	})
+}
+
+func TestTrialUsesOtherCredentialsUnlessPresentedOneWorks(t *testing.T) { // R26
+	_, s, _ := rotatedOnce(t)
+	want := func(when string, generations ...int64) {
+		t.Helper()
+		var got []int64
+		for _, c := range s.Candidates() {
+			got = append(got, c.Generation)
+		}
+		if !slices.Equal(got, generations) {
+			t.Errorf("%s: generations %v, want %v", when, got, generations)
+		}
+	}
+	c, _ := s.Present()
+	s.Accepted(c, time.Now())
+	want("after an accepted check", c.Generation)
+	s.Refused(c, wire.CodeUnauthorized)
+	want("after a refusal", c.Generation-1, c.Generation)
+	s.Confirmed(c.Machine, c.Generation, "key", time.Now())
+	want("after a check with a certificate", c.Generation-1, c.Generation)
 }
