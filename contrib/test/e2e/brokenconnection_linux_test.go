@@ -18,17 +18,24 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
+// proxyTo puts a network that the test controls in front of a host's SSH server.
+func (w *world) proxyTo(h *lab.Host) *wan.Proxy {
+	w.t.Helper()
+	proxy, err := wan.Listen(w.t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() { proxy.Close() })
+	return proxy
+}
+
 // TestCommandsSurviveBrokenConnection resets and stalls the connection of several running
 // commands. They continue over one new connection, and no output is lost or repeated.
 func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
-	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { proxy.Close() })
+	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 	w.must("fleet", append([]string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)},
 		w.sshConfig("")...)...)
@@ -120,11 +127,7 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
-	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { proxy.Close() })
+	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 	install := []string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)}
 

@@ -17,7 +17,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 // interruptDeadline is the time within which a command must end after an interrupt. It is much
@@ -49,11 +48,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
-	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { proxy.Close() })
+	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 	w.must("fleet", "install", "dana@"+w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h))
 	w.startMux()

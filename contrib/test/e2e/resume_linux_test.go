@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -19,11 +18,7 @@ func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
-	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { proxy.Close() })
+	proxy := w.proxyTo(h)
 	archive, err := os.Stat(filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"))
 	if err != nil {
 		t.Fatal(err)
