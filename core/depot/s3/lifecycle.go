@@ -161,6 +161,11 @@ func (b *Bucket) isVersioned(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
 	_, text, err := shelf{bucket: b}.sendWithoutBody(ctx, http.MethodGet, "", url.Values{"versioning": {""}})
+	return err == nil && keepsVersions(text)
+}
+
+// keepsVersions reads a bucket's versioning configuration.
+func keepsVersions(text []byte) bool {
 	var doc struct{ Status string }
-	return err == nil && xml.Unmarshal(text, &doc) == nil && (doc.Status == "Enabled" || doc.Status == "Suspended")
+	return xml.Unmarshal(text, &doc) == nil && (doc.Status == "Enabled" || doc.Status == "Suspended")
 }

@@ -88,3 +88,16 @@ func FuzzParseRules(f *testing.F) {
 		}
 	})
 }
+
+func FuzzKeepsVersions(f *testing.F) {
+	for _, status := range []string{"Enabled", "Suspended", "Disabled", "<Status>"} {
+		f.Add(status)
+	}
+	f.Fuzz(func(t *testing.T, status string) {
+		got := keepsVersions([]byte("<VersioningConfiguration><Status>" + status + "</Status></VersioningConfiguration>"))
+		isPlain := !strings.ContainsAny(status, "<&")
+		if isPlain && got != (status == "Enabled" || status == "Suspended") {
+			t.Errorf("the status %q gives %t", status, got)
+		}
+	})
+}
