@@ -5,17 +5,11 @@
 package released
 
 import (
-	"bytes"
-	"cmp"
-	"context"
-	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/tier"
@@ -34,6 +28,7 @@ var All = []Release{
 	{Commit: "93ec24a9056335ce8fc70c287f3738991db66e3b", Version: "0.1.0-1614-g93ec24a9"},
 	{Commit: "4181a42f70bde36eff2019f5f94d5658a8a1434f", Version: "0.1.0-1831-g4181a42f"},
 	{Commit: "ce7e2f90ec2478de204d6356c7080ccfcf9b26c4", Version: "0.1.0-2108-gce7e2f90"},
+	{Commit: "4327fdef0249d16c5eccddb3233645003e802bf8", Version: "0.1.0-2297-g4327fdef"},
 }
 
 var (
@@ -47,6 +42,8 @@ var (
 	Fourth = All[3]
 	// Fifth adds a team's directory in the depot, rings and server backups.
 	Fifth = All[4]
+	// Sixth adds links through sudo, compressed server backups, patches, the plane's events and the agent's activity.
+	Sixth = All[5]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
@@ -82,7 +79,7 @@ func (p Programs) Planed() string { return filepath.Join(p.Bin, "planed") }
 // Agentd returns the path of agentd.
 func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 
-// Need returns the programs of the release, and builds them if this checkout has not done so yet. It skips the test
+// Need returns the programs of the release, and builds them if this computer has not done so yet. It skips the test
 // with -short, and if the history of this clone does not contain the release. A test of any release but the
 // latest is left to make test-all.
 func (r Release) Need(t testing.TB) Programs {
@@ -102,7 +99,7 @@ func (r Release) Need(t testing.TB) Programs {
 	}
 	root := strings.TrimSuffix(string(top), "\n")
 	dir := filepath.Join(root, ".cache", "released", r.Commit[:12])
-	if err := r.build(t.Context(), root, dir); err != nil {
+	if err := r.install(t.Context(), root, dir); err != nil {
 		t.Fatal(err)
 	}
 	return Programs{Bin: filepath.Join(dir, "bin"), AgentDir: filepath.Join(dir, ".cache", "cross", "linux-"+runtime.GOARCH)}
@@ -116,63 +113,4 @@ func (r Release) NeedBeside(t testing.TB) Programs {
 		tier.BeforeRelease(t)
 	}
 	return r.Need(t)
-}
-
-// build builds the programs and an artifact in dir, unless an earlier call has done so. The artifact is signed with
-// the key of the checkout at root, so that the checkout's own programs accept it.
-func (r Release) build(ctx context.Context, root, dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	lock, err := os.Create(dir + ".lock")
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return err
-	}
-	sign := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), filepath.Join(".keys", "artifact-sign"))
-	if !filepath.IsAbs(sign) {
-		sign = filepath.Join(root, sign)
-	}
-	if err := createSignKey(ctx, root); err != nil {
-		return err
-	}
-	key, err := os.ReadFile(sign + ".pub")
-	if err != nil {
-		return fmt.Errorf("cannot read the public key for artifacts (run: make build): %w", err)
-	}
-	done := filepath.Join(dir, "done") // written when the build is complete; it contains the public key that verifies the artifact
-	if have, err := os.ReadFile(done); err == nil && bytes.Equal(have, key) {
-		return nil
-	}
-	script := `set -eu
-git -C "$1" archive "$2" | tar -x -C "$3"
-mkdir -p -m 700 "$3/.keys"
-cp "$6" "$3/.keys/artifact-sign"
-cp "$6.pub" "$3/.keys/artifact-sign.pub"
-unset FLEET_SIGN_KEY
-make -C "$3" -s VERSION="$4" "$5"`
-	cmd := exec.CommandContext(ctx, "sh", "-c", script, "sh", root, r.Commit, dir, r.Version, "artifact-linux-"+runtime.GOARCH, sign)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
-	}
-	return os.WriteFile(done, key, 0o644)
-}
-
-// createSignKey creates the key for artifacts, which a fresh clone lacks.
-func createSignKey(ctx context.Context, root string) error {
-	lock, err := os.Open(root) // the tests of other packages may create the key at the same time
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return err
-	}
-	if out, err := exec.CommandContext(ctx, "make", "-s", "-C", root, ".keys/artifact-sign").CombinedOutput(); err != nil {
-		return fmt.Errorf("cannot create the key for artifacts: %w: %s", err, out)
-	}
-	return nil
 }

@@ -1,0 +1,126 @@
+package released
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"syscall"
+)
+
+// A release is built once for each Go version, in the user's cache directory, which all clones share. Each clone has a key
+// of its own for artifacts, so it gets a copy in which only fleet-host and the artifact's signature differ.
+
+// buildScript builds a release with its own Makefile. The arguments are further variables for make.
+const buildScript = `git -C "$root" archive "$commit" | tar -x -C "$built"
+make -C "$built" -s VERSION="$version" "$@" "artifact-linux-$arch"`
+
+// signScript copies the built programs to $1, and makes them use the key $2.
+const signScript = `agent=.cache/cross/linux-$arch
+cd "$built"
+tar -c --exclude=bin/artifacts bin "$agent" | tar -x -C "$1"
+CGO_ENABLED=0 go build -tags urfave_cli_no_docs -trimpath -buildvcs=false -o "$1/bin/" \
+  -ldflags "-s -w -X main.version=$version -X 'main.artifactSigner=$(cut -d' ' -f1,2 "$2.pub")'" ./cmd/fleet-host
+cd "$1"
+bin/fleet-plugins lock bin
+bin/fleet-host artifact build "$agent" --os linux --arch "$arch" --as "$version" --sign-key "$2" --out bin/artifacts`
+
+// install puts the programs and an artifact into dir, unless an earlier call has done so. The artifact is signed with
+// the key of the checkout at root, so that the checkout's own programs accept it.
+func (r Release) install(ctx context.Context, root, dir string) error {
+	keyFile, err := signKey(ctx, root)
+	if err != nil {
+		return err
+	}
+	key, err := os.ReadFile(keyFile + ".pub")
+	if err != nil {
+		return fmt.Errorf("cannot read the public key for artifacts (run: make build): %w", err)
+	}
+	return fillOnce(dir, key, func() error {
+		built, err := r.build(ctx, root)
+		if err != nil {
+			return err
+		}
+		return r.runScript(ctx, signScript, root, built, dir, keyFile)
+	})
+}
+
+// build returns the directory in the cache that has the release's source and programs.
+func (r Release) build(ctx context.Context, root string) (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	var variables []string
+	if r != Latest {
+		// These flags only make agentd smaller, and would compile most packages again. Benchmarks measure the latest release.
+		variables = []string{"SMALL="}
+	}
+	built := filepath.Join(cache, "fleet-tests", "released", r.Name())
+	return built, fillOnce(built, []byte(runtime.Version()), func() error {
+		return r.runScript(ctx, buildScript, root, built, variables...)
+	})
+}
+
+func (r Release) runScript(ctx context.Context, script, root, built string, args ...string) error {
+	cmd := exec.CommandContext(ctx, "sh", append([]string{"-euc", script, "sh"}, args...)...)
+	cmd.Env = append(os.Environ(), "FLEET_SIGN_KEY=", "root="+root, "built="+built, "commit="+r.Commit, "version="+r.Version, "arch="+runtime.GOARCH)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
+	}
+	return nil
+}
+
+// fillOnce calls fill, unless a process has filled dir for the same stamp. Concurrent calls take turns.
+func fillOnce(dir string, stamp []byte, fill func() error) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	unlock, err := lock(dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	done := filepath.Join(dir, "done")
+	if have, err := os.ReadFile(done); err == nil && bytes.Equal(have, stamp) {
+		return nil
+	}
+	if err := fill(); err != nil {
+		return err
+	}
+	return os.WriteFile(done, stamp, 0o644)
+}
+
+// signKey returns the path of the checkout's key for artifacts. It creates the key, which a fresh clone lacks.
+func signKey(ctx context.Context, root string) (string, error) {
+	unlock, err := lock(root) // the tests of other packages may create the key at the same time
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	const own = ".keys/artifact-sign"
+	if out, err := exec.CommandContext(ctx, "make", "-s", "-C", root, own).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("cannot create the key for artifacts: %w: %s", err, out)
+	}
+	key := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), own)
+	if filepath.IsAbs(key) {
+		return key, nil
+	}
+	return filepath.Join(root, key), nil
+}
+
+func lock(dir string) (unlock func(), err error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return func() { f.Close() }, nil
+}
