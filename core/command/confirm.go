@@ -6,10 +6,16 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/promptlock"
 )
 
 // Confirm asks a question on the terminal. It returns true only for the answers yes and y.
 func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
+	release, err := promptlock.Take(ctx, c.Stdin)
+	if err != nil {
+		return false, err
+	}
+	defer release()
 	c.Stderr.Plain().Printf("%s", question)
 	answer := make(chan string, 1)
 	go func() { // this goroutine ends when the person has typed a line, or when the program ends

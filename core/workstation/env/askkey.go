@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/system/promptlock"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -16,6 +17,11 @@ import (
 // key's fingerprint (R2).
 func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
+		release, err := promptlock.Take(ctx, c.Stdin)
+		if err != nil {
+			return false, err
+		}
+		defer release()
 		what := ""
 		if m.Jump {
 			what = "jump host "

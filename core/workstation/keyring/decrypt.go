@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/promptlock"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -55,6 +56,11 @@ func askPassphrase(c *command.Call, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s has a passphrase, so run this command at a terminal", path)
 	}
 	defer tty.Close()
+	release, err := promptlock.Take(c.Context(), tty)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	// In raw mode, Ctrl-C ends the prompt and not the process, so the terminal always gets its echo back.
 	state, err := term.MakeRaw(int(tty.Fd()))
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/system/promptlock"
 )
 
 const (
@@ -62,6 +63,11 @@ func (p Prompter) ask(ctx context.Context, prompt string, read func(*os.File) ([
 }
 
 func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+	release, err := promptlock.Take(ctx, tty)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	p.Screen.Lock()
 	defer p.Screen.Unlock()
 	state, err := term.GetState(int(tty.Fd()))
