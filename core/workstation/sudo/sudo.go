@@ -2,10 +2,12 @@
 //
 // # Invariants
 //
-//   - A command asks for the password at most once, only after sudo -n has failed, and keeps it only in memory.
+//   - A command asks for each password once, only after sudo has asked for it, and keeps it only in memory.
 //   - A host learns the password, so it gets it only if this person has confirmed its login and its host key for that. The
 //     confirmations are in a file of this computer. Nothing that a colleague writes adds to them.
 //   - Until a host has accepted the password, only one host tries it at a time. If that host refuses it, no other host gets it.
+//   - A host that refuses a password which others accept gets one more attempt, with another password. This computer
+//     remembers which hosts share a password, so later commands cause no refusal there.
 //
 // The package must not know how a connection is made.
 package sudo
@@ -46,18 +48,19 @@ type Person interface {
 // ErrNobody means that there is neither a terminal nor an askpass program.
 var ErrNobody = errors.New("nobody can be asked")
 
-// Keeper has the password of one command. It is safe for concurrent use.
+// Keeper has the passwords of one command. It is safe for concurrent use.
 type Keeper struct {
 	Person Person
 	Dirs   operator.Dirs
 	// ConfirmsAll is the answer to the question about hosts, if the command line gives it. Set it before the first use.
 	ConfirmsAll bool
 
-	mu       sync.Mutex    // held during a question, and while an unproven password is tried
-	answers  map[Host]bool // of this command
-	password []byte
-	proven   bool
-	failure  error // why no further host gets a password
+	mu        sync.Mutex    // held during a question, and while an unproven password is tried
+	answers   map[Host]bool // of this command
+	passwords map[group]*password
+	// typedTwice is a second password that two hosts have needed. Further hosts that refuse the first one get it without a question.
+	typedTwice []byte
+	failure    error // why the person is asked no more
 }
 
 // Request is one host's wish for the password.
@@ -80,45 +83,19 @@ func IsQuiet(ctx context.Context) bool { return ctx.Value(quietKey{}) != nil }
 // Answer calls r.Try, if the host may get the password.
 func (k *Keeper) Answer(ctx context.Context, r Request) error {
 	k.mu.Lock()
-	unlock := sync.OnceFunc(k.mu.Unlock)
-	defer unlock()
-	err := k.prepare(ctx, r)
+	defer k.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	err := k.confirm(ctx, r)
+	if err == nil {
+		err = k.send(ctx, r)
+	}
 	if errors.Is(err, ErrNobody) {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password, and fleet cannot ask for it now", r.Host.Login).
 			WithHint("fleet exec and the like ask at their start, at a terminal or through SSH_ASKPASS")
 	}
-	if err != nil {
-		return err
-	}
-	password := &wire.SudoPassword{Text: slices.Clone(k.password), HostKey: r.Host.Key}
-	if k.proven {
-		unlock()
-		return r.Try(password)
-	}
-	err = r.Try(password)
-	k.proven = err == nil
-	if fault.CodeOf(err) == wire.CodeSudoWrongPassword {
-		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent, because %s has refused it", r.Host.Login)
-	}
 	return err
-}
-
-// prepare gets the confirmation and the password.
-func (k *Keeper) prepare(ctx context.Context, r Request) error {
-	if err := cmp.Or(ctx.Err(), k.failure); err != nil {
-		return err
-	}
-	if err := k.confirm(ctx, r); err != nil || k.password != nil {
-		return err
-	}
-	if IsQuiet(ctx) {
-		return ErrNobody
-	}
-	k.password, k.failure = k.Person.Password(ctx, "sudo password of "+printable.Line(r.Host.Login)+": ")
-	if k.failure == nil && len(k.password) == 0 {
-		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have given no sudo password")
-	}
-	return k.failure
 }
 
 func (k *Keeper) confirm(ctx context.Context, r Request) error {
@@ -157,6 +134,9 @@ func (k *Keeper) confirm(ctx context.Context, r Request) error {
 func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err error) {
 	if IsQuiet(ctx) {
 		return ErrNobody
+	}
+	if k.failure != nil {
+		return k.failure
 	}
 	var hosts []Host
 	var question strings.Builder

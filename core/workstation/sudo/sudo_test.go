@@ -3,6 +3,7 @@ package sudo
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -78,4 +79,57 @@ func answerAll(ctx context.Context, k *Keeper, hosts []Host, wrong bool) int {
 	}
 	asking.Wait()
 	return int(sent.Load())
+}
+
+// typist knows the password of each host: one letter, at the index that is the host's login.
+type typist struct {
+	fakePerson
+	types string
+}
+
+func (p *typist) Password(_ context.Context, prompt string) ([]byte, error) {
+	p.prompts++
+	return []byte{p.types[prompt[len("sudo password of ")]-'0']}, nil
+}
+
+func TestHostsWithOtherPasswords(t *testing.T) {
+	type command struct {
+		passwords, types string
+		prompts          int
+		refusals         string // for each host
+		failed           int
+	}
+	for name, commands := range map[string][]command{
+		"one differs":             {{"aab", "aab", 2, "001", 0}, {"aab", "aab", 2, "000", 0}},
+		"the first differs":       {{"abbbb", "abbbb", 3, "01111", 0}, {"abbbb", "abbbb", 2, "00000", 0}},
+		"a third password":        {{"abbc", "abbc", 3, "0112", 1}, {"abbc", "abbc", 3, "0000", 0}},
+		"a typing error":          {{"aba", "axa", 2, "020", 1}, {"aba", "aba", 2, "000", 0}},
+		"askpass with one answer": {{"ab", "aa", 2, "01", 1}},
+		"equal again":             {{"ab", "ab", 2, "01", 0}, {"cc", "cc", 2, "00", 0}, {"cc", "cc", 1, "00", 0}},
+	} {
+		env := map[string]string{"HOME": t.TempDir()}
+		for n, want := range commands {
+			person := &typist{types: want.types}
+			k := &Keeper{Person: person, ConfirmsAll: true, Dirs: operator.DirsOf(func(name string) string { return env[name] })}
+			got := command{passwords: want.passwords, types: want.types}
+			for i, right := range want.passwords {
+				refusals := 0
+				try := func(p *wire.SudoPassword) error {
+					if string(p.Text) == string(right) {
+						return nil
+					}
+					refusals++
+					return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "wrong")
+				}
+				if k.Answer(t.Context(), Request{Host: Host{strconv.Itoa(i), "key"}, All: func() []Host { return nil }, Try: try}) != nil {
+					got.failed++
+				}
+				got.refusals += strconv.Itoa(refusals)
+			}
+			got.prompts = person.prompts
+			if got != want {
+				t.Errorf("%s, command %d: got %+v, want %+v", name, n+1, got, want)
+			}
+		}
+	}
 }

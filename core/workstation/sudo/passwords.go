@@ -1,0 +1,176 @@
+package sudo
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// groupsFile is in the state directory. It maps each login that does not have the usual password to its group.
+const groupsFile = "sudo-groups.json"
+
+// group is a random name for the logins that share a password. The usual password has the empty name.
+type group string
+
+// password is what a command knows about the password of a group.
+type password struct {
+	group   group
+	untried []byte // as typed
+	text    []byte // set once a host has accepted it
+	failure error  // why no further host of the group is tried
+}
+
+func (r Request) try(text []byte) error {
+	return r.Try(&wire.SudoPassword{Text: slices.Clone(text), HostKey: r.Host.Key})
+}
+
+func isWrong(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
+
+// send gives the host the password of its group. The caller holds k.mu, as for all methods in this file.
+func (k *Keeper) send(ctx context.Context, r Request) error {
+	p, err := k.passwordOf(r.Host)
+	switch {
+	case err != nil:
+		return err
+	case p.failure != nil:
+		return p.failure
+	case p.text == nil:
+		return k.sendFirst(ctx, r, p)
+	}
+	k.mu.Unlock()
+	err = r.try(p.text)
+	k.mu.Lock()
+	if isWrong(err) {
+		return k.sendOther(ctx, r, p, err)
+	}
+	return err
+}
+
+// sendFirst asks for the password of a group, and tries it at one host.
+func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err error) {
+	if p.untried == nil {
+		if p.untried, err = k.askPassword(ctx, r.Host, ""); err != nil {
+			return err
+		}
+	}
+	err = r.try(p.untried)
+	if isWrong(err) {
+		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent, because %s has refused it", r.Host.Login)
+	}
+	if err != nil {
+		return err
+	}
+	same := k.accepted(p.untried)
+	p.text = p.untried
+	if same == nil {
+		return nil
+	}
+	// The person has given both groups the same password again. The smaller name stays, so the usual group always does.
+	return k.changeGroups(ctx, func(groups map[string]group) {
+		for login, g := range groups {
+			if g == max(same.group, p.group) {
+				groups[login] = min(same.group, p.group)
+			}
+		}
+	})
+}
+
+// sendOther makes the second and last attempt at a host that has refused a password which other hosts accept.
+func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, refusal error) (err error) {
+	own := &password{group: group(rand.Text()), failure: refusal}
+	k.passwords[own.group] = own
+	if err := k.setGroup(ctx, r.Host, own.group); err != nil {
+		return err
+	}
+	text := k.typedTwice
+	if text == nil || bytes.Equal(text, refused.text) {
+		if text, err = k.askPassword(ctx, r.Host, " (it differs from that of the other hosts)"); err != nil {
+			return err
+		}
+	}
+	if bytes.Equal(text, refused.text) { // an askpass program can have only one answer
+		return refusal
+	}
+	if err := r.try(text); err != nil {
+		return err
+	}
+	if same := k.accepted(text); same != nil {
+		k.typedTwice = text
+		return k.setGroup(ctx, r.Host, same.group)
+	}
+	own.text = text
+	own.failure = nil
+	return nil
+}
+
+func (k *Keeper) askPassword(ctx context.Context, host Host, remark string) (text []byte, _ error) {
+	if IsQuiet(ctx) {
+		return nil, ErrNobody
+	}
+	if k.failure == nil {
+		text, k.failure = k.Person.Password(ctx, "sudo password of "+printable.Line(host.Login)+remark+": ")
+	}
+	if k.failure == nil && len(text) == 0 {
+		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have given no sudo password")
+	}
+	if k.failure != nil {
+		return nil, k.failure
+	}
+	return text, nil
+}
+
+// accepted returns a password with this text that a host has accepted, or nil.
+func (k *Keeper) accepted(text []byte) *password {
+	for _, p := range k.passwords {
+		if bytes.Equal(p.text, text) {
+			return p
+		}
+	}
+	return nil
+}
+
+func (k *Keeper) passwordOf(host Host) (*password, error) {
+	state, err := k.Dirs.State()
+	if err != nil {
+		return nil, err
+	}
+	var groups map[string]group
+	if err := durable.ReadJSON(filepath.Join(state, groupsFile), &groups); err != nil {
+		return nil, err
+	}
+	if k.passwords == nil {
+		k.passwords = map[group]*password{}
+	}
+	g := groups[host.Login]
+	if k.passwords[g] == nil {
+		k.passwords[g] = &password{group: g}
+	}
+	return k.passwords[g], nil
+}
+
+func (k *Keeper) setGroup(ctx context.Context, host Host, g group) error {
+	return k.changeGroups(ctx, func(groups map[string]group) { groups[host.Login] = g })
+}
+
+// changeGroups also works after Ctrl-C, so that the next command does not repeat a refused password.
+func (k *Keeper) changeGroups(ctx context.Context, change func(map[string]group)) error {
+	state, err := k.Dirs.State()
+	if err != nil {
+		return err
+	}
+	var groups map[string]group
+	return durable.UpdateJSON(context.WithoutCancel(ctx), filepath.Join(state, groupsFile), &groups, func() error {
+		if groups == nil {
+			groups = map[string]group{}
+		}
+		change(groups)
+		return nil
+	})
+}
