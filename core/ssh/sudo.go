@@ -51,6 +51,13 @@ const rootPreamble = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbi
 const writableScript = `d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then set -- "$@" "$d"; fi; d=${d%/*}; done; ` +
 	`find -H "$@" -prune "(" -perm -020 -o -perm -002 ")" -print -o -user 0 -o -print`
 
+// sudoCommand starts sudo with the prompt $2, and kills it at its prompt number $1, which fleet will not answer. Every gentler
+// end counts as a failed login for pam_faillock, and sudo -n mails root an alarm. The host does the killing, because
+// not every SSH server delivers signals. IFS ends the prompt's line. The command follows the rules of the constant "command".
+const sudoCommand = `sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1; "$@" 2>&1 >&3 3>&- | { read -r pid; while IFS= read -r l || [ -n "$l" ]; do ` +
+	`case $l in *"$m"*) n=$((n-1)); [ $n = 0 ] && kill -9 "$pid";; esac; printf "%%s\n" "$l"; done; } >&2 3>&-' sh %d %s ` +
+	`env LC_ALL=C sh -c 'echo $$ >&2; exec sudo -S -p "$0$IFS" -H -u root -- "$@"' %[2]s /bin/`
+
 // ThroughSudo reports whether BecomeRoot has succeeded.
 func (c *Conn) ThroughSudo() bool { return c.root.granted.Load() }
 
@@ -58,7 +65,7 @@ func (c *Conn) ThroughSudo() bool { return c.root.granted.Load() }
 func (c *Conn) Fingerprint() string { return ssh.FingerprintSHA256(hostkey.Plain(c.Key)) }
 
 // BecomeRoot makes all later work on the connection root's. It must precede all scripts, and does nothing if it has succeeded
-// before. Without a password it uses sudo -n, and the error has the code wire.CodeSudoPassword if sudo wants one.
+// before. Without a password, the error has the code wire.CodeSudoPassword if sudo wants one.
 func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) error {
 	c.root.mu.Lock()
 	defer c.root.mu.Unlock()
@@ -95,14 +102,13 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPassword, first string) error {
 	ready := mark()
 	prompts := &sudoPrompts{shell: sh, mark: mark()}
-	flags := "-n"
 	if password != nil {
-		flags = "-S -p " + prompts.mark
+		prompts.answers = 1
 		prompts.password.Store(password)
 		defer prompts.password.Store(nil)
-		sh.session.Stderr = prompts
 	}
-	err := sh.start("env LC_ALL=C sudo " + flags + " -H -u root -- /bin/" + fmt.Sprintf(command, ready, rootPreamble+first))
+	sh.session.Stderr = prompts
+	err := sh.start(fmt.Sprintf(sudoCommand, prompts.answers+1, prompts.mark) + fmt.Sprintf(command, ready, rootPreamble+first))
 	if err == nil {
 		err = sh.until(ready)
 	}
@@ -114,10 +120,14 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 		sh.lastWords(ctx)
 	}
 	said := strings.ReplaceAll(sh.stderr.String(), prompts.mark, "")
-	if prompts.repeated.Load() || strings.Contains(said, "incorrect password") {
+	switch {
+	case saysPasswordExpired(said):
+		return c.passwordExpired(fault.Unreachable, wire.CodeSudoRefused)
+	case prompts.gaveUp.Load() && password == nil:
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", c.Config)
+	case prompts.gaveUp.Load(), strings.Contains(said, "incorrect password"):
 		return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "sudo at %s has refused the password, or asks for a second one", c.Config)
-	}
-	if ctx.Err() != nil || strings.TrimSpace(said) == "" {
+	case ctx.Err() != nil, strings.TrimSpace(said) == "":
 		return c.noShell(ctx, err, sh)
 	}
 	return sudoRefusal(c.Config.String(), c.Config.User, said)
@@ -129,6 +139,9 @@ func sudoRefusal(login, user, said string) error {
 	case strings.Contains(said, "must have a tty"):
 		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s requires a terminal (requiretty)", login).
 			WithHint("add this line with visudo on the host: Defaults:%s !requiretty", user)
+	case strings.Contains(said, "is not allowed to execute"):
+		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s allows you only some commands, and fleet needs a root shell", login).
+			WithHint("ask for this line in the host's sudoers: %s ALL=(root) ALL\nor install the agent in your own account, without --sudo", user)
 	case strings.Contains(said, "password is required"), strings.Contains(said, "authentication is required"):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", login)
 	}
@@ -136,20 +149,21 @@ func sudoRefusal(login, user, said string) error {
 		WithHint("the host needs sudo, and a line like this in its sudoers: %s ALL=(root) ALL", user)
 }
 
-// sudoPrompts receives sudo's standard error. It answers the first prompt, and gives up at the second one.
+// sudoPrompts receives sudo's standard error. It gives up at the first prompt that it cannot answer.
 type sudoPrompts struct {
 	shell    *shell
 	mark     string
 	password atomic.Pointer[wire.SudoPassword] // nil once it is sent, or not needed any more
-	repeated atomic.Bool
+	answers  int                               // 1 with a password, and otherwise 0
+	gaveUp   atomic.Bool
 }
 
 func (p *sudoPrompts) Write(b []byte) (int, error) {
 	p.shell.stderr.Write(b)
 	switch count := strings.Count(p.shell.stderr.String(), p.mark); {
 	case count == 0 || p.shell.ready.Load():
-	case count > 1:
-		p.repeated.Store(true)
+	case count > p.answers:
+		p.gaveUp.Store(true)
 		p.shell.close()
 	default:
 		if password := p.password.Swap(nil); password != nil {
@@ -282,7 +296,20 @@ func (a *AgentSocket) dialThroughSudo(ctx context.Context, socket string) (net.C
 	}
 	conn, err := a.conn.DialUnix(ctx, socket)
 	if _, refused := errors.AsType[*ssh.OpenChannelError](err); refused {
+		if ended := a.conn.sudoEnded(err); ended != nil {
+			return nil, ended
+		}
 		return nil, cmp.Or(a.checkSocket(ctx, socket), a.down())
 	}
 	return conn, err
+}
+
+// sudoEnded explains why the gateway has refused a channel, if sudo is the reason. Otherwise it returns nil.
+func (c *Conn) sudoEnded(err error) error {
+	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
+	if !refused || refusal.Reason != ssh.Prohibited || !c.ThroughSudo() {
+		return nil
+	}
+	return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s no longer lets you become root", c.Config).
+		WithHint("check your account and your sudo rule there; to log in again, add --no-mux")
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
 	"fleet.example/fleet/core/command"
@@ -32,28 +33,28 @@ type Prompter struct {
 
 // Confirm implements Person. An askpass program must print yes, so one that only prints the password confirms nothing.
 func (p Prompter) Confirm(ctx context.Context, question string) (bool, error) {
-	answer, err := p.ask(ctx, question, readLine)
+	answer, err := p.ask(ctx, question, true)
 	word := strings.ToLower(strings.TrimSpace(string(answer)))
 	return word == "yes" || word == "y", err
 }
 
 // Password implements Person.
 func (p Prompter) Password(ctx context.Context, prompt string) ([]byte, error) {
-	return p.ask(ctx, prompt, func(tty *os.File) ([]byte, error) { return term.ReadPassword(int(tty.Fd())) })
+	return p.ask(ctx, prompt, false)
 }
 
-func (p Prompter) ask(ctx context.Context, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+func (p Prompter) ask(ctx context.Context, prompt string, echo bool) ([]byte, error) {
 	c := p.Call
 	program := c.Getenv("SSH_ASKPASS")
 	require := c.Getenv("SSH_ASKPASS_REQUIRE")
 	prefersProgram := program != "" && (require == "prefer" || require == "force")
 	if !prefersProgram && !c.NoInput() {
 		if tty, isFile := c.Stdin.(*os.File); isFile && c.Interactive() {
-			return p.askTerminal(ctx, tty, c.Stderr.Raw(), prompt, read)
+			return p.askTerminal(ctx, tty, c.Stderr.Raw(), prompt, echo)
 		}
 		if tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil { // as below rsync
 			defer tty.Close()
-			return p.askTerminal(ctx, tty, tty, prompt, read)
+			return p.askTerminal(ctx, tty, tty, prompt, echo)
 		}
 	}
 	if program == "" || require == "never" {
@@ -62,7 +63,7 @@ func (p Prompter) ask(ctx context.Context, prompt string, read func(*os.File) ([
 	return askProgram(ctx, program, prompt)
 }
 
-func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, read func(*os.File) ([]byte, error)) ([]byte, error) {
+func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, echo bool) ([]byte, error) {
 	release, err := promptlock.Take(ctx, tty)
 	if err != nil {
 		return nil, err
@@ -75,11 +76,14 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 		return nil, err
 	}
 	defer term.Restore(int(tty.Fd()), state) // after Ctrl-C, the terminal needs its echo back
+	if err := setLineMode(int(tty.Fd()), echo); err != nil {
+		return nil, err
+	}
 	var answer []byte
 	done := make(chan error, 1)
 	go func() { // this goroutine ends when the person has typed a line, or when the program ends
 		var err error
-		answer, err = read(tty)
+		answer, err = readLine(tty)
 		done <- err
 	}()
 	// The prompt is a whole line, because the count of a command for many machines overwrites the last line.
@@ -95,11 +99,25 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 	}
 }
 
+// setLineMode must precede the prompt. term.ReadPassword would turn the echo off only after it, which a pasted answer can outrun.
+func setLineMode(fd int, echo bool) error {
+	mode, err := unix.IoctlGetTermios(fd, getTermios)
+	if err != nil {
+		return err
+	}
+	mode.Lflag |= unix.ICANON | unix.ISIG
+	mode.Iflag |= unix.ICRNL
+	if !echo {
+		mode.Lflag &^= unix.ECHO
+	}
+	return unix.IoctlSetTermios(fd, setTermios, mode)
+}
+
 // readLine relies on a terminal returning one line for each read.
 func readLine(tty *os.File) ([]byte, error) {
 	line := make([]byte, maxAnswer)
 	n, err := tty.Read(line)
-	return line[:n], err
+	return bytes.TrimSuffix(line[:n], []byte{'\n'}), err
 }
 
 // askProgram returns the first line that an askpass program prints, or nothing if the person has cancelled.
