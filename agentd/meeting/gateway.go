@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -51,15 +52,25 @@ func GatewayMain(in io.ReadCloser, out, stderr io.Writer, runtime, sudoPath stri
 		return exitGatewayFailed
 	}
 	env := append(os.Environ(), "PATH="+safePath(sudoPath, os.Getenv("PATH")))
+	var working atomic.Int32
 	s := &server{
 		config: config,
 		origin: http.Header{wire.HeaderSudoUser: {os.Getenv("SUDO_USER")}},
-		use:    func() func() { return func() {} },
+		use: func() func() {
+			working.Add(1)
+			return func() { working.Add(-1) }
+		},
+		sudo: newSudoCheck(os.Getenv("SUDO_USER"), env),
+		refused: func() {
+			if working.Load() == 0 { // the next connection must pass sshd and sudo
+				os.Exit(exitGatewayFailed) // closing the standard input would not end a read
+			}
+		},
 		dial: func(ctx context.Context, name string) (net.Conn, error) {
 			return socket.DialPrivate(ctx, filepath.Join(runtime, name))
 		},
-		session: func(request ssh.NewChannel) { serveSession(request, env) },
 	}
+	s.session = func(request ssh.NewChannel) { s.serveSession(request, env) }
 	ctx := context.Background()
 	want := tokenRequest(ctx, env)
 	s.loginToken = func(ctx context.Context) (string, error) { return s.mint(ctx, want) }
@@ -124,7 +135,7 @@ func onlyRootWrites(dir string) bool {
 
 // serveSession runs the command of an SSH session (RFC 4254, section 6.5). fleet's shells need no terminal and no exit
 // status, and send only the signal TERM.
-func serveSession(request ssh.NewChannel, env []string) {
+func (s *server) serveSession(request ssh.NewChannel, env []string) {
 	channel, requests, err := request.Accept()
 	if err != nil {
 		return
@@ -136,17 +147,31 @@ func serveSession(request ssh.NewChannel, env []string) {
 	started := false
 	for r := range requests {
 		var payload struct{ Command string }
-		starts := r.Type == "exec" && !started && ssh.Unmarshal(r.Payload, &payload) == nil
+		starts := r.Type == "exec" && !started && ssh.Unmarshal(r.Payload, &payload) == nil && s.admits()
 		r.Reply(starts, nil)
 		if starts {
 			started = true
-			running.Go(func() { runCommand(ctx, channel, payload.Command, env) })
+			running.Go(func() { runCommand(ctx, scriptChannel{channel, s}, payload.Command, env) })
 		}
 		if r.Type == "signal" {
 			terminate()
 		}
 	}
 	running.Wait() // as with sshd, a lost connection only closes the command's input and output
+}
+
+// scriptChannel is the channel of a shell. Clients keep their shell between scripts, so any input can be new work.
+type scriptChannel struct {
+	ssh.Channel
+	server *server
+}
+
+func (c scriptChannel) Read(p []byte) (int, error) {
+	n, err := c.Channel.Read(p)
+	if n > 0 && !c.server.admits() {
+		return 0, errSudoEnded
+	}
+	return n, err
 }
 
 func runCommand(ctx context.Context, channel ssh.Channel, line string, env []string) {

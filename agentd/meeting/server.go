@@ -38,6 +38,9 @@ type server struct {
 	dial   func(ctx context.Context, socket string) (net.Conn, error)
 	origin http.Header // tells the agent who asks for a token
 	use    func() (done func())
+	// sudo decides whether new work may begin, and refused() follows each refusal. Both are nil at a meeting.
+	sudo    *sudoCheck
+	refused func()
 	// session serves an SSH session. It is nil at a meeting.
 	session func(ssh.NewChannel)
 	// loginToken answers wire.GatewayLogin. It is nil at a meeting.
@@ -111,13 +114,24 @@ func (s *server) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 // serveRequests answers the global requests of a connection (RFC 4254, section 4).
 func (s *server) serveRequests(ctx context.Context, requests <-chan *ssh.Request) {
 	for r := range requests {
-		if r.Type != wire.GatewayLogin || s.loginToken == nil {
+		if r.Type != wire.GatewayLogin || s.loginToken == nil || !s.admits() {
 			r.Reply(false, nil)
 			continue
 		}
 		token, err := s.loginToken(ctx)
 		r.Reply(err == nil, []byte(token))
 	}
+}
+
+var errSudoEnded = errors.New("sudo no longer allows this")
+
+// admits reports whether new work may begin.
+func (s *server) admits() bool {
+	allowed := s.sudo.allows()
+	if !allowed {
+		s.refused()
+	}
+	return allowed
 }
 
 func keepAlive(ctx context.Context, conn ssh.Conn) {
@@ -133,6 +147,11 @@ func keepAlive(ctx context.Context, conn ssh.Conn) {
 
 // serveChannel connects a channel to the socket of the agent that it names.
 func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
+	if s.sudo.stillRefuses() {
+		request.Reject(ssh.Prohibited, errSudoEnded.Error())
+		s.refused()
+		return
+	}
 	if request.ChannelType() == "session" && s.session != nil {
 		s.session(request)
 		return
@@ -159,7 +178,7 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 	if err != nil {
 		return
 	}
-	person := &usedChannel{Channel: channel, use: s.use}
+	person := &usedChannel{Channel: channel, server: s}
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
@@ -181,14 +200,18 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 // usedChannel counts as a use of the meeting from its first byte on. The person's side keeps unused ones in stock.
 type usedChannel struct {
 	ssh.Channel
-	use  func() (done func())
-	done func() // nil until the first byte
+	server *server
+	done   func() // nil until the first byte
 }
 
 func (c *usedChannel) Read(p []byte) (int, error) {
 	n, err := c.Channel.Read(p)
 	if n > 0 && c.done == nil {
-		c.done = c.use()
+		if !c.server.admits() {
+			c.Close()
+			return 0, errSudoEnded
+		}
+		c.done = c.server.use()
 	}
 	return n, err
 }
