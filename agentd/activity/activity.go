@@ -36,6 +36,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -59,8 +60,12 @@ type Record struct {
 	recent  map[string]time.Time
 }
 
-// SystemSyslog returns the path of this system's syslog socket.
-func SystemSyslog() string {
+// In returns the record of the agent with this data directory.
+func In(data string, log hclog.Logger) *Record {
+	return &Record{Path: filepath.Join(data, place.ActivityFile), Syslog: systemSyslog(), Log: log}
+}
+
+func systemSyslog() string {
 	if runtime.GOOS == "darwin" {
 		return "/var/run/syslog"
 	}
@@ -71,9 +76,11 @@ type actorKey struct{}
 
 // WithActor returns a context whose work is recorded for this person.
 func WithActor(ctx context.Context, by wire.Actor) context.Context {
-	by.Name = strings.ToValidUTF8(by.Name[:min(len(by.Name), maxName)], "")
+	by.Name = shortName(by.Name)
 	return context.WithValue(ctx, actorKey{}, by)
 }
+
+func shortName(name string) string { return strings.ToValidUTF8(name[:min(len(name), maxName)], "") }
 
 // ActorOf returns the person of WithActor, or an unknown one.
 func ActorOf(ctx context.Context) wire.Actor {
@@ -99,6 +106,11 @@ func (r *Record) Add(ctx context.Context, a wire.Activity) {
 	a.By = ActorOf(ctx)
 	r.write(a)
 	r.tellSyslog(a)
+}
+
+// AddAgent records that the person of ctx has stopped or started the agent.
+func (r *Record) AddAgent(ctx context.Context, verb string) {
+	r.Add(ctx, wire.Activity{Kind: wire.ActivityAgent, Argv: []string{verb}, Result: Result(true)})
 }
 
 // AddOnce is like Add, but skips a recent repetition. A forward would otherwise have a line for each connection.

@@ -368,7 +368,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
-	a.sessions.Activity = &activity.Record{Path: filepath.Join(a.Dirs.Data, place.ActivityFile), Syslog: activity.SystemSyslog(), Log: a.Log}
+	a.sessions.Activity = activity.In(a.Dirs.Data, a.Log)
 	a.sessions.Halted = a.haltsOrders
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()

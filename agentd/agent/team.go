@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"fleet.example/fleet/agentd/activity"
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/reserve"
@@ -30,8 +31,12 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 		if err != nil {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderUnreadable}
 		}
+		before, _ := signers.Readable(a.Dirs.Data) // findings reports an error
 		changed, err := signers.Follow(ctx, a.Dirs.Data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: logins})
 		if changed {
+			after, _ := signers.Readable(a.Dirs.Data)
+			list := wire.Actor{Name: "team list " + update.Head.Short(), Source: wire.SourceSignature}
+			a.sessions.Activity.AddSigners(activity.WithActor(ctx, list), before, after)
 			a.Log.Info("an order has changed the team's keys", "list", update.Head.Short())
 			a.readSigners() // findings reports an error
 		}

@@ -72,6 +72,9 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 	if session.MeetingOf(r.Context()) != "" {
 		return refuse(http.StatusForbidden, wire.CodeForbidden, "cannot stop the agent over a meeting, because nothing could start it again")
 	}
+	if hasToken := r.Header.Get("Authorization") != ""; hasToken && req.Reason == wire.ReasonPerson { // agentd stop writes its own entry
+		s.Sessions.Activity.AddAgent(r.Context(), "stop")
+	}
 	return s.answerStatus(w, s.Agent.Stop(req.Reason))
 }
 

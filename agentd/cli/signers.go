@@ -92,7 +92,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d place
 	if err := cmp.Or(refuseHiddenWidening(d.Data, keys), refuseLostChange(ctx, d)); err != nil {
 		return err
 	}
-	defer announceSigners(ctx, d)
+	defer changingSigners(ctx, c, d)()
 	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.Number(opts.number), signers.Now))
 	if errors.Is(err, signers.ErrRemovedSince) {
 		return fault.New(fault.Refused, "signer_removed", "%w", err)
@@ -121,7 +121,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 }
 
 func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
-	defer announceSigners(ctx, d)
+	defer changingSigners(ctx, c, d)()
 	missing, err := signers.Remove(d.Data, c.Args, signers.Number(cmp.Or(opts.number, time.Now().UnixMilli())))
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
@@ -130,7 +130,12 @@ func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d pl
 }
 
 // reportSigners is for fleet install, which writes the files itself.
-func reportSigners(ctx context.Context, _ *command.Call, d place.Dirs) error {
+func reportSigners(ctx context.Context, c *command.Call, d place.Dirs) error {
+	keys, _ := signers.Readable(d.Data)
+	acting, record := recordFor(ctx, c, d)
+	for _, key := range keys {
+		record.AddSigner(acting, "install", key)
+	}
 	announceSigners(ctx, d)
 	return nil
 }

@@ -53,7 +53,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	if err != nil {
 		return fmt.Errorf("cannot read the list: %w", err)
 	}
-	defer announceSigners(ctx, d)
+	defer changingSigners(ctx, c, d)()
 	number := cmp.Or(signers.Number(opts.number), signers.Now)
 	err = signers.UnderList(ctx, d.Data, list, number, func(change signers.Change) error {
 		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)

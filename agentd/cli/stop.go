@@ -46,6 +46,8 @@ func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) er
 	if err := latch.Stop(d).Set(); err != nil {
 		return err
 	}
+	acting, record := recordFor(ctx, c, d)
+	record.AddAgent(acting, "stop")
 	var s wire.AgentStatus
 	err := newLocal(d.Runtime).call(ctx, "POST", wire.PathStop, wire.StopRequest{Reason: wire.ReasonPerson}, &s)
 	if err != nil && !errors.Is(err, errNotRunning) {
@@ -143,6 +145,10 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions
 		}
 	} else if err != nil {
 		return err
+	}
+	if wasStopped {
+		acting, record := recordFor(ctx, c, d)
+		record.AddAgent(acting, "start")
 	}
 	return status(ctx, c, d, version)
 }

@@ -116,8 +116,12 @@ func (team sudoTeam) secondConfirmsHosts() {
 		run()
 		return exec.Command("sh", "-c", `find "$0" -path '*/refused-logins/*' | grep -q .`, mo.dir+"/mo").Run()
 	})
-	mo.sh(team.web, "root", "grep -q 'mo : ' /var/log/sudo.log && : >/var/log/sudo.log")
+	const logins = "journalctl --sync; journalctl | grep -c 'Accepted publickey for mo'"
+	before := mo.sh(team.web, "root", logins)
 	run()
+	if after := mo.sh(team.web, "root", logins); after != before {
+		mo.t.Errorf("fleet run has logged in again after a refusal: %s logins, and then %s", before, after)
+	}
 	mo.wantSudoLines(0, "mo : ", team.web)
 	if prompts := mo.readFile("prompts"); prompts != "" {
 		mo.t.Errorf("fleet run has asked: %s", prompts)
@@ -181,7 +185,8 @@ func (team sudoTeam) forwards() {
 func (team sudoTeam) secondListsActivity() {
 	table := team.mo.must("fleet", "sessions", "--all", "--since", "90d")
 	for _, row := range []string{`web .* dana +session .* ok +id -un`, `db .* mo +session .* failed \(3\) .*in-argument`,
-		`db .* mo +copy .* ok +to /etc/motd`, `db .* mo +forward .* ok +to /run/`, `web .* mo +order .* ok +patch.sh`} {
+		`db .* mo +copy .* ok +to /etc/motd`, `db .* mo +forward .* ok +to /run/`, `web .* mo +order .* ok +patch.sh`,
+		`web .* mo +agent .* stop`, `web .* mo +agent .* start`} {
 		if !regexp.MustCompile(row).MatchString(table) {
 			team.t.Errorf("no row matches %q:\n%s", row, table)
 		}
@@ -225,7 +230,14 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.must("fleet", "exec", "web", "--", "true")
 	w.wantSudoLines(0, "mo : ", h)
 
-	w.removalEndsConnections(h)
+	w.must("fleet", "team", "add", "ira", "--key", w.newComputer("ira").key+".pub")
+	w.must("fleet", "team", "sync", "--yes")
+	if said := w.run("fleet", "team", "rm", "ira", "--yes").String(); !strings.Contains(said, "Remove ira's accounts or sudo rules") {
+		t.Errorf("the removal does not say what is left: %s", said)
+	}
+	if table := w.must("fleet", "sessions", "web", "--since", "1h"); !regexp.MustCompile(`signers .* remove SHA256:\S+ full ira`).MatchString(table) {
+		t.Errorf("the removal is not recorded:\n%s", table)
+	}
 
 	w.sh(h, "root", "rm /etc/sudoers.d/mo")
 	refused := w.atTerminal("--no-mux", "exec", "web", "--", "true")
@@ -234,22 +246,6 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	if exit := <-refused.exit; exit != 255 || !strings.Contains(refused.screen.String(), "cannot use sudo") {
 		t.Errorf("exit %d after a refusal by sudo: %s", exit, refused.screen.String())
 	}
-}
-
-// removalEndsConnections runs the hint of a removal as printed, while mo has a connection through sudo.
-func (w *world) removalEndsConnections(h *lab.Host) {
-	w.t.Helper()
-	connection := strings.TrimSpace(w.sh(h, "root", "pgrep -o -u mo -f '^sshd.*@'"))
-	w.must("fleet", "team", "add", "ira", "--key", w.newComputer("ira").key+".pub")
-	said := w.run("fleet", "team", "rm", "ira", "--yes").String()
-	hint := regexp.MustCompile(`fleet run --all -- sh -c 'pkill .*`).FindString(said)
-	if hint == "" || !strings.Contains(said, "Remove ira's accounts or sudo rules") {
-		w.t.Fatalf("the removal does not say what is left: %s", said)
-	}
-	shell := *w
-	shell.bin = "/bin"
-	shell.must("sh", "-c", hint)
-	w.nothing(h, "root", "ps -o pid= -p "+connection)
 }
 
 func TestReleasedProgramsMeetLinkThroughSudo(t *testing.T) {

@@ -43,6 +43,8 @@ const (
 	ActivityCopy    = "copy"
 	ActivityFile    = "file"
 	ActivityForward = "forward"
+	ActivitySigners = "signers"
+	ActivityAgent   = "agent" // a stop or a start
 )
 
 // Activity says who has done what. In the agent's record, a line without a kind has the end of the activity with its ID.
@@ -59,6 +61,9 @@ type Activity struct {
 	// Result is "ok", "failed", SessionGone or a value of Session.CutOff. It is empty if no end is recorded.
 	Result string `json:"result,omitempty"`
 	Exit   *int   `json:"exit,omitempty"`
+	// Files has the paths that a copy has written. MoreFiles counts those that did not fit into the record.
+	Files     []string `json:"files,omitempty"`
+	MoreFiles int      `json:"more_files,omitempty"`
 }
 
 // Activities is the output of fleet sessions --since, oldest first.

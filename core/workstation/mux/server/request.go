@@ -254,6 +254,7 @@ func (a *requester) control(ctx context.Context) {
 // controlScript starts or stops the agent. It is safe to repeat.
 const controlScript = `
 [ -x "$1/current/agentd" ] || exit 94
+export ` + wire.ClaimedPersonVariable + `="$3"
 if [ "$2" = restart ]; then
   "$1/current/agentd" start --unless-stopped --data "$1" --json
   r=$?
@@ -277,7 +278,7 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	var r *hostshell.Result
 	err = a.onAgent(ctx, w, func(g *agent) (err error) {
 		conn = g.conn
-		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.Verb}, Body: controlScript})
+		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.Verb, h.Person}, Body: controlScript})
 		return err
 	})
 	if err != nil {

@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"context"
+	"os"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// recordFor returns the activity record, and a context with the person who runs this command. These commands write the
+// record themselves, because they also work while the agent does not run.
+func recordFor(ctx context.Context, c *command.Call, d place.Dirs) (context.Context, *activity.Record) {
+	by := actorOf(c)
+	switch {
+	case by.Name == "":
+		by = wire.Actor{}
+	case os.Geteuid() != 0: // as at the agent, only root can state that a name comes from sudo
+		by.Source = wire.SourceClaimed
+	}
+	return activity.WithActor(ctx, by), activity.In(d.Data, hclog.NewNullLogger())
+}
+
+// changingSigners returns the function that records and announces what has happened to the signers since this call.
+func changingSigners(ctx context.Context, c *command.Call, d place.Dirs) (done func()) {
+	before, _ := signers.Readable(d.Data) // the change reports a damaged file
+	return func() {
+		after, _ := signers.Readable(d.Data)
+		acting, record := recordFor(ctx, c, d)
+		record.AddSigners(acting, before, after)
+		announceSigners(ctx, d)
+	}
+}
