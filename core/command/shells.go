@@ -76,6 +76,12 @@ func CompleteCommand(app func() *App, with Completer) *Command {
 	}}
 }
 
+// SplitWords splits a command line like a POSIX shell, but without expansions. "complete" is false if a quote is not closed.
+func SplitWords(line string) (words []string, complete bool) {
+	words, quote := splitLine(line + " ")
+	return words[:len(words)-1], quote == 0
+}
+
 // splitLine splits a command line into words and removes the quotes, like a POSIX shell but without
 // expansions. If the line ends with a space, the last word is empty. "quote" is the unclosed quotation mark,
 // or 0 if all quotes are closed.

@@ -109,7 +109,7 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 	}
 	if err := checkHost(host); err != nil {
 		l.refuse(where, err)
-	} else if first := l.hostAt[host]; first != "" {
+	} else if first := l.hostAt[routeName(o)]; first != "" {
 		l.refuse(where, fmt.Errorf("%s is a duplicate of %s", host, first))
 	}
 	given := map[string]bool{}
@@ -128,9 +128,17 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 	if first := l.nameAt[o.Name]; o.Name != "" && first != "" {
 		l.refuse(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
 	}
-	l.hostAt[host] = where
+	l.hostAt[routeName(o)] = where
 	l.nameAt[o.Name] = where
 	l.hosts = append(l.hosts, o)
+}
+
+// routeName tells apart hosts that have the same private address behind different jump hosts.
+func routeName(o install.Options) string {
+	if o.SSH.Jump == "" {
+		return o.Host
+	}
+	return o.Host + " via " + o.SSH.Jump
 }
 
 func (l *hostList) result() ([]install.Options, error) {
@@ -310,6 +318,9 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	}
 	text := textfile.Decode(saved)
 	switch {
+	case file != "-" && isProgram(file, saved):
+		return nil, fault.Usagef("the hosts file is a program, which fleet does not run").
+			WithHint("%s | %s", command.Quote("ansible-inventory", "-i", file, "--list"), c.Again(command.TypedFlag{Name: "hosts", Value: "-", Valued: true}))
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		return parseInventory(c, o, text, ansibleDefaults{})
 	case isTable(file, text):
@@ -318,4 +329,11 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 		return readInventory(ctx, c, o, file)
 	}
 	return parseHosts(bytes.NewReader(saved), o)
+}
+
+// isProgram looks at the content too, because all files are executable on some file systems.
+func isProgram(file string, content []byte) bool {
+	info, err := os.Stat(file)
+	isExecutable := err == nil && info.Mode()&0o111 != 0
+	return isExecutable && (bytes.HasPrefix(content, []byte("#!")) || bytes.HasPrefix(content, []byte("\x7fELF")))
 }

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -146,25 +147,78 @@ func TestInventoryGivesTheAccountThatAnsibleUses(t *testing.T) {
 	}
 	t.Setenv("HOME", home)
 	t.Setenv("LC_ALL", "C.UTF-8")
-	got := hostsIn(t, "hosts", []byte("[web]\na\nb ansible_user=bob\n"))
+	got := hostsIn(t, "hosts", []byte("[web]  # the shop\na\nb ansible_user=bob\n"))
 	if !strings.Contains(got, "deploy@a:2222 a") || !strings.Contains(got, "bob@b:2222 b") {
 		t.Errorf("with ansible.cfg: got\n%s", got)
+	}
+	t.Setenv("ANSIBLE_SSH_ARGS", "-F ssh.cfg")
+	if got := hostsIn(t, "hosts", []byte("[web]\na\n")); !strings.Contains(got, "cannot tell the route") {
+		t.Errorf("with a route in Ansible's settings: got\n%s", got)
 	}
 }
 
 func TestInventoryFollowsJumpHost(t *testing.T) {
 	for args, want := range map[string]string{
-		"-J ops@gate:22":                             "ops@gate:22 false",
-		"-o ProxyJump=a,b -C":                        "a,b true",
-		`-C -o "proxyjump gate"`:                     "gate true",
-		`-o ProxyCommand="ssh -W %h:%p -q ops@gate"`: "ops@gate false",
-		`-o ProxyCommand="ssh -J a b nc %h %p"`:      " true",
-		"-J {{ gate }}":                              " true",
+		"-J ops@gate:22":                                             "ops@gate:22 false",
+		"-o ProxyJump=a,b -C":                                        "a,b true",
+		`-C -o "proxyjump gate"`:                                     "gate true",
+		`-o ProxyCommand="ssh -W %h:%p -q ops@gate"`:                 "ops@gate false",
+		`-o ProxyCommand="ssh -J a b nc %h %p"`:                      "a,b false",
+		`-o ProxyCommand="ssh -p 2222 -W %h:%p -q ops@gate"`:         "ops@gate:2222 false",
+		`-o 'ProxyCommand ssh gate -l ops -qW [%h]:%p -i key'`:       "ops@gate true",
+		`-oProxyCommand="/usr/bin/ssh -oPort=2 gate 'nc -q0 %h %p'"`: "gate:2 false",
+		"-o ProxyCommand=none":                                       "none false",
+		"-o StrictHostKeyChecking=no":                                " true",
+		"-J {{ gate }}":                                              "refused",
+		"-F ssh.cfg":                                                 "refused",
+		`-o ProxyCommand="aws ssm start-session --target %h"`:        "refused",
+		`-o ProxyCommand="ssh -W other:22 gate"`:                     "refused",
+		`-o ProxyCommand="ssh -W %h:%p $(gate)"`:                     "refused",
+		`-o ProxyCommand="ssh -F ssh.cfg -W %h:%p gate"`:             "refused",
+		`-o ProxyCommand="ssh -W %h:%p gate`:                         "refused",
+		`-o ProxyCommand=ssh -W %h:%p gate`:                          "refused",
 	} {
-		jump, hasOthers := inventoryVariables{"ansible_ssh_common_args": []byte(strconv.Quote(args))}.jumpHost()
-		if got := fmt.Sprint(jump, " ", hasOthers); got != want {
-			t.Errorf("%s: got %q", args, got)
+		variables := inventoryVariables{"ansible_ssh_common_args": []byte(strconv.Quote(args))}
+		route, err := variables.route(ansibleDefaults{}, sshconfig.Flags{})
+		got := fmt.Sprint(route.jump, " ", route.hasOthers)
+		if err != nil {
+			got = "refused"
 		}
+		if got != want {
+			t.Errorf("%s: got %q, %v", args, got, err)
+		}
+		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{Jump: "gate"}); err != nil {
+			t.Errorf("%s with -J: %v", args, err)
+		}
+	}
+}
+
+func FuzzRouteOfInventory(f *testing.F) {
+	f.Add(`-o ProxyCommand="ssh -p 2222 -W %h:%p -q ops@gate"`)
+	f.Fuzz(func(t *testing.T, line string) {
+		if route, err := routeOf(line); err == nil && (strings.ContainsAny(route.jump, " $`;") || strings.HasPrefix(route.jump, "-")) {
+			t.Errorf("the jump host is %q", route.jump)
+		}
+	})
+}
+
+func TestOrdinaryListsOfHosts(t *testing.T) {
+	for text, want := range map[string]string{
+		"Hostname,IP\nweb1,10.0.0.5\nweb2,\n,10.0.0.7\n": "10.0.0.5 web1\nweb2\n10.0.0.7\n",
+		"IP;Hostname;Name\n10.0.0.5;web1;shop\n":         "10.0.0.5 shop\n",
+		`{"web": ["a"]}`:                                 "a a group.web=yes\n",
+		`{"all": {"vars": {"ansible_user": "ops", "ansible_port": 2}}, "z": {"children": ["g"], "vars": {"ansible_port": 3}},
+			"g": {"hosts": ["a"], "vars": {"ansible_port": 4}}}`: "ops@a:4 a",
+		`{"g": {"hosts": ["a"], "vars": {"ansible_user": "ops"}}, "_meta": {"hostvars": {"a": {"ansible_user": "mo"}}}}`: "mo@a a",
+		`{"all": {"vars": {"ansible_host": "10.0.0.5"}}, "g": {"hosts": ["a"], "vars": {"ansible_ssh_common_args": "-J east"}},
+			"h": {"hosts": ["b"], "vars": {"ansible_ssh_args": "-J west"}}}`: "10.0.0.5 a group.g=yes\n10.0.0.5 b group.h=yes\n",
+	} {
+		if got := hostsIn(t, "hosts", []byte(text)); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %q", text, got)
+		}
+	}
+	if !isInventory([]byte("[web]  # the shop\nweb1\n")) {
+		t.Error("a comment hides the section")
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -33,7 +32,7 @@ import (
 // isInventory reports whether a text has a line that only an inventory has: a section, a variable of Ansible, or YAML.
 // Every such line is a mistake in fleet's own format.
 func isInventory(text []byte) bool {
-	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).Match(text)
+	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*([#;].*)?$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).Match(text)
 }
 
 const inventoryWithin = 2 * time.Minute
@@ -48,7 +47,11 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 	if err != nil {
 		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
 	}
-	settings, err := runAnsible(ctx, c, filepath.Join(filepath.Dir(program), "ansible-config"), "dump", "--only-changed")
+	config := filepath.Join(filepath.Dir(program), "ansible-config")
+	settings, err := runAnsible(ctx, c, config, "dump", "--only-changed", "--type=all")
+	if err != nil { // Ansible before 2.12 has no --type
+		settings, err = runAnsible(ctx, c, config, "dump", "--only-changed")
+	}
 	if err != nil {
 		return nil, fault.Usagef("cannot tell which account Ansible uses, because ansible-config fails: %s", err)
 	}
@@ -80,7 +83,10 @@ func runAnsible(ctx context.Context, c *command.Call, program string, args ...st
 }
 
 // ansibleDefaults are the settings of ansible.cfg and of Ansible's variables for the hosts that have none of their own.
-type ansibleDefaults struct{ user, port, identity string }
+type ansibleDefaults struct {
+	user, port, identity string
+	sshArguments         map[string]string // by sshArgumentSettings
+}
 
 // parseAnsibleDefaults reads the lines "NAME(SOURCE) = VALUE" of ansible-config dump.
 func parseAnsibleDefaults(dump []byte) ansibleDefaults {
@@ -91,14 +97,29 @@ func parseAnsibleDefaults(dump []byte) ansibleDefaults {
 		}
 		return string(found[1])
 	}
-	return ansibleDefaults{user: setting("DEFAULT_REMOTE_USER"), port: setting("DEFAULT_REMOTE_PORT"), identity: setting("DEFAULT_PRIVATE_KEY_FILE")}
+	defaults := ansibleDefaults{user: setting("DEFAULT_REMOTE_USER"), port: setting("DEFAULT_REMOTE_PORT"), identity: setting("DEFAULT_PRIVATE_KEY_FILE"),
+		sshArguments: map[string]string{}}
+	for _, name := range sshArgumentSettings {
+		defaults.sshArguments[name] = setting(name)
+	}
+	return defaults
 }
 
-// inventoryGroup is a member of the output of ansible-inventory --list. Only the member _meta has variables.
+// inventoryGroup is a member of the output of ansible-inventory --list, or of an inventory script.
 type inventoryGroup struct {
 	Hosts     []string                      `json:"hosts"`
 	Children  []string                      `json:"children"`
-	Variables map[string]inventoryVariables `json:"hostvars"`
+	Variables map[string]inventoryVariables `json:"hostvars"` // only in the member _meta
+	Shared    inventoryVariables            `json:"vars"`
+}
+
+// UnmarshalJSON also takes a list of hosts, which a script may print for a group.
+func (g *inventoryGroup) UnmarshalJSON(text []byte) error {
+	if bytes.HasPrefix(text, []byte("[")) {
+		return json.Unmarshal(text, &g.Hosts)
+	}
+	type fields inventoryGroup
+	return json.Unmarshal(text, (*fields)(g))
 }
 
 // inventoryVariables are a host's variables. They can be secrets, so fleet reads only those that it needs.
@@ -132,7 +153,7 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 
 // usedVariables are the variables that fleet reads. It names the others, without their values.
 var usedVariables = []string{"ansible_connection", "ansible_host", "ansible_ssh_host", "ansible_user", "ansible_ssh_user", "ansible_port", "ansible_ssh_port",
-	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_common_args", "ansible_ssh_extra_args"}
+	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args", "ansible_group_priority"}
 
 // becomeVariables count only with --sudo. An inventory alone gives nobody root.
 var becomeVariables = []string{"ansible_become", "ansible_become_user", "ansible_become_method"}
@@ -153,25 +174,34 @@ func (v inventoryVariables) becomesRoot() (bool, error) {
 	return becomes, err
 }
 
-// jumpArgument matches the ways to name a jump host in ssh's arguments. The ProxyCommand is the one in Ansible's manual.
-var jumpArgument = sync.OnceValue(func() *regexp.Regexp {
-	const host = `([\w\[][\w.@:,\[\]-]*)`
-	const jump = `(?:-J\s*|-o\s*["']?(?i:ProxyJump)[ =]+)["']?` + host + `["']?`
-	const command = `-o\s*["']?(?i:ProxyCommand)[ =]+["']?ssh (?:-q )?-W %h:%p (?:-q )?` + host + `["']`
-	return regexp.MustCompile(`^(?:[^"']|"[^"]*"|'[^']*')*?(` + jump + `|` + command + `)(?:\s|$)`)
-})
-
-// jumpHost returns the jump host in a host's ssh arguments or "", and whether there are other arguments.
-func (v inventoryVariables) jumpHost() (jump string, hasOthers bool) {
-	common, commonErr := v.text("ansible_ssh_common_args")
-	extra, extraErr := v.text("ansible_ssh_extra_args")
-	args := common + " " + extra
-	if found := jumpArgument().FindStringSubmatch(args); found != nil {
-		jump = cmp.Or(found[2], found[3])
-		args = strings.Replace(args, found[1], "", 1)
+// route reads the host's ssh arguments, in the sequence in which Ansible gives them to ssh. If the command line has
+// the route in `typed`, fleet need not understand them.
+func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flags) (inventoryRoute, error) {
+	var line strings.Builder
+	var unreadable error
+	for _, name := range sshArgumentSettings {
+		args, err := v.text("ansible_" + name)
+		if _, isSet := v["ansible_"+name]; !isSet {
+			args = defaults.sshArguments[name]
+		}
+		line.WriteString(args + " ")
+		unreadable = cmp.Or(unreadable, err)
 	}
-	return jump, strings.TrimSpace(args) != "" || commonErr != nil || extraErr != nil
+	route, err := routeOf(line.String())
+	err = cmp.Or(unreadable, err)
+	isProxy := func(option string) bool { return strings.HasPrefix(strings.ToLower(option), "proxy") }
+	typesProxy := typed.Jump != "" || typed.Transport != "" || slices.ContainsFunc(typed.Options, isProxy)
+	switch {
+	case typesProxy, err != nil && typed.ConfigFile != "":
+		route.jump = ""
+		route.hasOthers = route.hasOthers || err != nil
+	case err != nil:
+		return route, fmt.Errorf("cannot tell the route, because %w; give the route with -J JUMPHOST, or in an SSH configuration with -F FILE", err)
+	}
+	return route, nil
 }
+
+var sshArgumentSettings = []string{"ssh_args", "ssh_common_args", "ssh_extra_args"}
 
 // parseInventory reads the output of ansible-inventory --list. Each group of a host becomes the label group.NAME=yes.
 func parseInventory(c *command.Call, base install.Options, text []byte, defaults ansibleDefaults) ([]install.Options, error) {
@@ -180,12 +210,13 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 		return nil, fault.Usagef("the hosts file is not the output of ansible-inventory --list: %s", err)
 	}
 	memberships := groupsOfHosts(groups)
+	depths := depthsOfGroups(groups)
 	base.FromInventory = true
 	list := newHostList(base)
 	var skipped, withOptions []string
 	dropped := map[string]bool{}
 	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.Compare) {
-		variables := groups["_meta"].Variables[host]
+		variables := variablesOf(host, memberships[host], groups, depths)
 		connection, _ := variables.text("ansible_connection")
 		if connection != "" && !strings.HasSuffix(connection, "ssh") && connection != "paramiko" && connection != "smart" {
 			skipped = append(skipped, host)
@@ -197,7 +228,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 				dropped[name] = true
 			}
 		}
-		if _, hasOthers := variables.jumpHost(); hasOthers {
+		if route, err := variables.route(defaults, base.SSH); err == nil && route.hasOthers {
 			withOptions = append(withOptions, host)
 		}
 		if err := addInventoryHost(list, host, variables, defaults, memberships[host]); err != nil {
@@ -211,7 +242,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 		c.Notef("left out, because Ansible does not reach them over SSH: %s", nameset.Text(skipped, 20))
 	}
 	if len(withOptions) > 0 {
-		c.Notef("fleet ignores the inventory's ssh arguments other than a jump host; give them with -o, or in your SSH configuration: %s", nameset.Text(withOptions, 20))
+		c.Notef("fleet ignores the inventory's ssh arguments other than a jump host's address and account; give them with -o, or in your SSH configuration: %s", nameset.Text(withOptions, 20))
 	}
 	if len(dropped) > 0 {
 		c.Notef("fleet does not use these variables of the inventory: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
@@ -228,10 +259,11 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 	user, userErr := variables.text("ansible_ssh_user", "ansible_user")
 	port, portErr := variables.text("ansible_ssh_port", "ansible_port")
 	identity, identityErr := variables.text("ansible_ssh_private_key_file", "ansible_private_key_file")
-	if err := errors.Join(addressErr, userErr, portErr, identityErr); err != nil {
+	route, routeErr := variables.route(defaults, list.base.SSH)
+	if err := errors.Join(addressErr, userErr, portErr, identityErr, routeErr); err != nil {
 		return err
 	}
-	words := []string{destinationOf(cmp.Or(user, defaults.user), cmp.Or(address, host), cmp.Or(port, defaults.port))}
+	words := []string{destinationOf(cmp.Or(user, defaults.user, route.user), cmp.Or(address, host), cmp.Or(port, defaults.port, route.port))}
 	if naming.CheckName(host) == nil { // a host that goes by its address gets its own host name
 		words = append(words, "name="+host)
 	}
@@ -247,8 +279,7 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		}
 		words = append(words, "sudo="+strconv.FormatBool(becomes))
 	}
-	var own sshconfig.Flags
-	own.Jump, _ = variables.jumpHost()
+	own := sshconfig.Flags{Jump: route.jump}
 	if identity = cmp.Or(identity, defaults.identity); identity != "" {
 		own.Identities = []string{identity}
 	}
@@ -279,4 +310,42 @@ func groupsOfHosts(groups map[string]inventoryGroup) map[string][]string {
 		}
 	}
 	return memberships
+}
+
+// variablesOf merges a host's variables as Ansible does. The host wins over its groups, and a child over its parent. Between
+// other groups, ansible_group_priority and then the name decide.
+func variablesOf(host string, memberOf []string, groups map[string]inventoryGroup, depths map[string]int) inventoryVariables {
+	priority := func(group string) int {
+		text, _ := groups[group].Shared.text("ansible_group_priority")
+		number, _ := strconv.Atoi(cmp.Or(text, "1"))
+		return number
+	}
+	ordered := slices.SortedFunc(slices.Values(memberOf), func(a, b string) int {
+		return cmp.Or(cmp.Compare(depths[a], depths[b]), cmp.Compare(priority(a), priority(b)), cmp.Compare(a, b))
+	})
+	if len(ordered) == 0 {
+		ordered = []string{"ungrouped"}
+	}
+	merged := inventoryVariables{}
+	for _, group := range append([]string{"all"}, ordered...) {
+		maps.Copy(merged, groups[group].Shared)
+	}
+	maps.Copy(merged, groups["_meta"].Variables[host])
+	return merged
+}
+
+// depthsOfGroups returns the length of each group's longest line of parents, without the group "all".
+func depthsOfGroups(groups map[string]inventoryGroup) map[string]int {
+	const maxDepth = 32 // ends a cycle
+	depths := map[string]int{}
+	for range maxDepth {
+		for name, group := range groups {
+			for _, child := range group.Children {
+				if name != "all" {
+					depths[child] = max(depths[child], min(depths[name]+1, maxDepth))
+				}
+			}
+		}
+	}
+	return depths
 }

@@ -2,6 +2,7 @@ package install
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -19,12 +20,14 @@ import (
 
 // This file reads hosts from a CSV file with a header, as spreadsheets save it.
 
-// tableColumn returns what a heading means: host, user, port, name, fingerprint, sudo, label.KEY, or "" for another column.
+// tableColumn returns what a heading means: host, address, user, port, name, fingerprint, sudo, label.KEY, or "" for another column.
 func tableColumn(heading string) string {
 	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
 	switch lower := strings.ToLower(heading); {
-	case slices.Contains([]string{"host", "hostname", "address", "ip", "ip address"}, lower):
+	case slices.Contains([]string{"host", "hostname"}, lower):
 		return "host"
+	case slices.Contains([]string{"address", "ip", "ip address"}, lower):
+		return "address"
 	case slices.Contains([]string{"user", "username", "account"}, lower):
 		return "user"
 	case slices.Contains([]string{"port", "name", "fingerprint"}, lower):
@@ -55,7 +58,7 @@ func openTable(text []byte) (*csv.Reader, []string) {
 				continue
 			}
 			// Below a title, one cell is not enough: a list in fleet's own format can have a host named "host".
-			hasHost := slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" })
+			hasHost := slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" || tableColumn(h) == "address" })
 			if hasHost && (row == 0 || len(header) > 1) {
 				return r, header
 			}
@@ -132,7 +135,7 @@ func isHeader(cells []string) bool {
 		headings[tableColumn(cell)] = true
 	}
 	delete(headings, "")
-	return headings["host"] && len(headings) > 1
+	return (headings["host"] || headings["address"]) && len(headings) > 1
 }
 
 // rowWords returns a row as the words of a line in fleet's own format, or nil for an empty row.
@@ -144,7 +147,7 @@ func rowWords(columns, cells []string) ([]string, error) {
 		case cell == "":
 		case i >= len(columns):
 			return nil, errors.New("the row has more cells than the header")
-		case slices.Contains([]string{"host", "user", "port"}, columns[i]):
+		case slices.Contains([]string{"host", "address", "user", "port"}, columns[i]):
 			value[columns[i]] = cell
 		case columns[i] != "":
 			options = append(options, columns[i]+"="+cell)
@@ -153,10 +156,14 @@ func rowWords(columns, cells []string) ([]string, error) {
 	switch {
 	case len(value)+len(options) == 0:
 		return nil, nil
-	case value["host"] == "":
+	case value["host"] == "" && value["address"] == "":
 		return nil, errors.New("the host is missing")
 	}
-	return append([]string{destinationOf(value["user"], value["host"], value["port"])}, options...), nil
+	hasName := slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "name=") })
+	if value["address"] != "" && value["host"] != "" && !hasName && naming.CheckName(value["host"]) == nil { // as in an inventory
+		options = append(options, "name="+value["host"])
+	}
+	return append([]string{destinationOf(value["user"], cmp.Or(value["address"], value["host"]), value["port"])}, options...), nil
 }
 
 // destinationOf returns an SSH destination. The user and the port can be empty.

@@ -224,7 +224,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	if err != nil {
 		return err
 	}
-	o.Name = cmp.Or(o.Name, moves[o.Host].Name)
+	o.Name = cmp.Or(o.Name, moves[routeName(o)].Name)
 	if loggedIn && o.Name == "" {
 		if o.Name, err = opts.takeFormerName(ctx, e, plane, client, o); err != nil {
 			return err

@@ -54,13 +54,21 @@ func (opts *installOptions) installMany(ctx context.Context, e *env.Env, base in
 	if err != nil {
 		return err
 	}
+	uses := map[string]int{}
+	for _, one := range hosts {
+		uses[one.Host]++
+	}
 	todo := map[string]install.Options{}
 	var list []lookup.Machine
 	for _, one := range hosts {
 		one.CallerRenames = true
-		one.Name = cmp.Or(one.Name, moves[one.Host].Name)
-		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
-		list = append(list, lookup.Machine{Name: one.Host})
+		one.Name = cmp.Or(one.Name, moves[routeName(one)].Name)
+		label := one.Host
+		if uses[label] > 1 {
+			label = routeName(one)
+		}
+		todo[label] = one // each host is listed once, because parseHosts refuses duplicates
+		list = append(list, lookup.Machine{Name: label})
 	}
 	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]operator.Link{}, &opts.catchUp}
 	r.moves = moves
@@ -131,7 +139,7 @@ func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options)
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
 func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
-	if old, moves := r.moves[o.Host]; moves {
+	if old, moves := r.moves[routeName(o)]; moves {
 		return fanout.Outcome{Words: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
 	}
 	for _, l := range r.byHost[o.Host] {

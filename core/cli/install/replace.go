@@ -96,7 +96,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 			}
 		}
 		notef("deleted the old machine %s", old.ID)
-		if l := r.moves[o.Host]; l.Machine == old.ID {
+		if l := r.moves[routeName(o)]; l.Machine == old.ID {
 			notef("its files stay in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
 		}
 	}
@@ -111,7 +111,7 @@ func (r replacer) precedes(old ask.Namesake, m wire.Machine, o install.Options) 
 	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)
 	l := old.Link
 	switch {
-	case r.moves[o.Host].Machine == old.ID:
+	case r.moves[routeName(o)].Machine == old.ID:
 		return isOwn || inTeam
 	case l == nil || o.Host == "":
 		return isOwn && takesIdleName

@@ -48,7 +48,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *env.Env, p *operato
 			return nil, err
 		}
 		if old != nil {
-			moves[o.Host] = *old
+			moves[routeName(o)] = *old
 		}
 		if host, err := reach.SudoHost(e.Call, route); err == nil && o.Sudo {
 			e.SudoHosts = append(e.SudoHosts, host)

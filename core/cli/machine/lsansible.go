@@ -79,8 +79,9 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 	namesakes := map[string]int{}
 	for _, m := range machines {
 		namesakes[m.Name]++
-		for key, value := range m.Labels {
-			taken[groupName(key, value)] = true
+		for _, group := range groupsOf(m) {
+			// A group often has the name of its only server. That machine gets the group's plays anyway.
+			taken[group] = taken[group] || group != m.Name
 		}
 	}
 	w, flush := c.Stdout.Buffered()
@@ -94,8 +95,7 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 			host = m.ID
 		}
 		w.Printf("%s ansible_host=%s\n", host, m.ID)
-		for key, value := range m.Labels {
-			group := groupName(key, value)
+		for _, group := range groupsOf(m) {
 			groups[group] = append(groups[group], host)
 		}
 	}
@@ -106,6 +106,19 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 		}
 	}
 	return flush()
+}
+
+// groupsOf returns a group for each label. The label group.NAME=yes comes from an inventory, so it also gives the group NAME.
+func groupsOf(m wire.Machine) (groups []string) {
+	for key, value := range m.Labels {
+		groups = append(groups, groupName(key, value))
+		name, isGroup := strings.CutPrefix(key, "group.")
+		isBuiltIn := slices.Contains([]string{"", "all", "ungrouped", "localhost"}, name)
+		if isGroup && value == "yes" && !isBuiltIn && wire.CheckName(key) == nil {
+			groups = append(groups, name)
+		}
+	}
+	return groups
 }
 
 // groupName returns the name of the group for a label, such as env_prod. Ansible allows only letters, digits and

@@ -1,6 +1,7 @@
 package factory
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/base64"
 	"fmt"
@@ -47,7 +48,7 @@ func contentOf(variable, value string) ([]byte, error) {
 	if err != nil {
 		text = []byte(value)
 	}
-	return textfile.Decode(text), nil
+	return bytes.TrimSuffix(textfile.Decode(text), []byte("\r")), nil // $(cat FILE) removes only the LF of the last CR LF
 }
 
 // keyOfVariable returns nil if KeyVariable is not set.

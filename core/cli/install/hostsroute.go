@@ -1,0 +1,145 @@
+package install
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+)
+
+// This file finds the route to a host in the ssh arguments of an inventory. fleet runs no command from an inventory, so it
+// translates a ProxyCommand into a jump host. It refuses a route that it cannot translate, because the host's private address
+// can belong to another host in this computer's network.
+
+// sshArguments is a command line of ssh.
+type sshArguments struct {
+	// options has the first value of each option, as in ssh. A key is a flag such as -W, or a keyword in lower case.
+	options  map[string]string
+	operands []string // the destination and the command
+}
+
+// The flags of ssh(1) that take a value, and the keywords that mean the same as a flag.
+const valuedSSHFlags = "BbcDEeFIiJLlmOoPpQRSWw"
+
+var sshKeywords = map[string]string{"-J": "proxyjump", "-l": "user", "-p": "port"}
+
+func parseSSHArguments(words []string) sshArguments {
+	args := sshArguments{options: map[string]string{}}
+	for i := 0; i < len(words); i++ {
+		letters, isFlag := strings.CutPrefix(words[i], "-")
+		if !isFlag || len(args.operands) > 1 {
+			args.operands = append(args.operands, words[i])
+			continue
+		}
+		for at, letter := range letters {
+			if !strings.ContainsRune(valuedSSHFlags, letter) {
+				args.set("-"+string(letter), "")
+				continue
+			}
+			value := letters[at+1:]
+			if value == "" && i+1 < len(words) {
+				i++
+				value = words[i]
+			}
+			args.set("-"+string(letter), value)
+			break
+		}
+	}
+	return args
+}
+
+func (a sshArguments) set(flag, value string) {
+	key := cmp.Or(sshKeywords[flag], flag)
+	value = strings.TrimSpace(value)
+	if end := strings.IndexAny(value, " \t="); flag == "-o" && end > 0 {
+		key = strings.ToLower(value[:end])
+		value = strings.TrimLeft(value[end:], " \t=")
+	}
+	if _, isSet := a.options[key]; !isSet {
+		a.options[key] = value
+	}
+}
+
+// take returns the value of an option, and removes the option.
+func (a sshArguments) take(key string) string {
+	defer delete(a.options, key)
+	return a.options[key]
+}
+
+// checkRest returns an error if an option that nobody has taken can change the route.
+func (a sshArguments) checkRest() error {
+	for _, key := range []string{"-F", "hostname", "proxycommand"} {
+		if value := a.options[key]; !slices.Contains([]string{"", "none", "/dev/null"}, value) {
+			return fmt.Errorf("its ssh arguments use %s", key)
+		}
+	}
+	return nil
+}
+
+// inventoryRoute is what fleet takes from a host's ssh arguments.
+type inventoryRoute struct {
+	jump, user, port string
+	hasOthers        bool // there are further arguments, which do not change the route
+}
+
+var jumpHosts = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(,?[\w\[][\w.@:/\[\]-]*)*$`) })
+
+// routeOf reads ssh arguments. Its errors do not quote them, because a ProxyCommand can contain a password.
+func routeOf(line string) (route inventoryRoute, err error) {
+	words, complete := command.SplitWords(line)
+	args := parseSSHArguments(words)
+	if !complete || len(args.operands) > 0 {
+		return route, errors.New("its ssh arguments are not quoted correctly")
+	}
+	route.user = args.take("user")
+	route.port = args.take("port")
+	route.jump = args.take("proxyjump")
+	if route.jump == "" {
+		route.jump, route.hasOthers, err = jumpOfProxyCommand(args.take("proxycommand"))
+	}
+	if err == nil && !jumpHosts().MatchString(route.jump) {
+		err = errors.New("its jump host is not of the form [USER@]HOST[:PORT]")
+	}
+	route.hasOthers = route.hasOthers || len(args.options) > 0
+	return route, cmp.Or(err, args.checkRest())
+}
+
+var netcat = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(exec )?(/\S*/)?(nc|ncat|netcat)( -[qw] ?\d+)* %h %p( 2> ?/dev/null)?$`)
+})
+
+// jumpOfProxyCommand translates "ssh -W %h:%p HOST" and "ssh HOST nc %h %p".
+func jumpOfProxyCommand(line string) (jump string, hasOthers bool, _ error) {
+	if line == "" || line == "none" {
+		return line, false, nil
+	}
+	unknown := errors.New("its ProxyCommand is not ssh to a jump host")
+	words, complete := command.SplitWords(strings.TrimPrefix(line, "exec "))
+	if !complete || len(words) == 0 || path.Base(words[0]) != "ssh" {
+		return "", false, unknown
+	}
+	args := parseSSHArguments(words[1:])
+	forwards := slices.Contains([]string{"%h:%p", "[%h]:%p"}, args.take("-W")) && len(args.operands) == 1
+	runsNetcat := len(args.operands) > 1 && netcat().MatchString(strings.Join(args.operands[1:], " "))
+	if !forwards && !runsNetcat {
+		return "", false, unknown
+	}
+	host := args.operands[0]
+	user := args.take("user")
+	if at := strings.LastIndex(host, "@"); at >= 0 {
+		user = cmp.Or(user, host[:at])
+		host = host[at+1:]
+	}
+	jump = destinationOf(user, host, args.take("port"))
+	if earlier := args.take("proxyjump"); earlier != "" && earlier != "none" {
+		jump = earlier + "," + jump
+	}
+	args.take("-q")
+	return jump, len(args.options) > 0, args.checkRest()
+}
