@@ -71,7 +71,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 		}
 	case withdrawBackup:
 		if err = m.clearKeyBackups(ctx, s, ""); err == nil {
-			s.Notef("fleet: the depot no longer keeps the team's key for your SSH key; the other administrator can invite your next computer, once that person has logged in")
+			s.Notef("fleet: the depot no longer keeps the team's key for your SSH key; the other administrator can invite your next computer")
 		}
 	case markDeclined:
 		err = m.clearKeyBackups(ctx, s, declinedMark)

@@ -41,12 +41,21 @@ func (f backupFacts) action() backupAction {
 	return leaveBackup
 }
 
-// IsSoleAdmin reports whether a key may sign lists, and no other person's key may.
+// IsSoleAdmin reports whether a key may sign lists, and no other administrator has a computer in the team. An
+// administrator who has only been invited cannot give anybody the team's key.
 func IsSoleAdmin(v *teamdir.View, fingerprint string) bool {
 	keys := v.List.Keys()
 	own, _ := teamlist.FindKey(keys, fingerprint)
-	isOtherAdmin := func(key teamlist.Key) bool { return key.Admin && key.Comment != own.Comment }
+	isOtherAdmin := func(key teamlist.Key) bool {
+		return key.Admin && key.Comment != own.Comment && hasTeamKey(v, key.Comment)
+	}
 	return own.Admin && !slices.ContainsFunc(keys, isOtherAdmin)
+}
+
+// hasTeamKey reports whether the team's key is sealed for one of a person's computers.
+func hasTeamKey(v *teamdir.View, name string) bool {
+	isSealed := func(reader string) bool { return v.Chain == nil || !slices.Contains(v.Chain.Unsealed, reader) }
+	return slices.ContainsFunc(v.People, func(p teamdir.Person) bool { return p.Name == name && slices.ContainsFunc(p.Readers, isSealed) })
 }
 
 // CodeNoKeyBackup means that the depot has no key backup for an SSH key, or cannot have one.

@@ -27,6 +27,10 @@ func TestSoleAdministrator(t *testing.T) {
 		t.Error("want only dana's listed key")
 	}
 	v.List.Member("mo").Admin = true
+	v.People[0].Readers = []string{"age1dana"}
+	if !IsSoleAdmin(v, fp("dana")) {
+		t.Error("an administrator without a computer counts")
+	}
 	if IsSoleAdmin(v, fp("mo")) {
 		t.Error("one of two administrators counts")
 	}
