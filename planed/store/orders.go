@@ -24,7 +24,7 @@ type OrderFilter struct {
 	Before     uint64 // only orders with a lower number
 	Limit      int    // the maximum number of orders; it must be set
 	Now        time.Time
-	// Unresolved selects the orders that went wrong and still need attention. That ends when a retry has a result, the
+	// Unresolved selects the orders that went wrong and still need attention. That ends when a retry has a result, a correction succeeds, the
 	// machine has installed the version or a later one, the machine is deleted, or a person has dismissed the order.
 	Unresolved bool
 

@@ -149,6 +149,9 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
 	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
+	if err != nil && !opts.detach {
+		adviseCorrectedRun(c, selection, report, request.Batch)
+	}
 	if !opts.to.typed {
 		return err
 	}

@@ -11,14 +11,16 @@ import (
 // maxRepeat limits the list of machines in a suggested command, in bytes.
 const maxRepeat = 4096
 
-// lineFor returns the command line for other machines, or "" if there is none.
-func (s *Selection) lineFor(c *command.Call, labels []string, more []command.TypedFlag) string {
+// LineFor returns the command line for other machines, or "" if there is none.
+func (s *Selection) LineFor(c *command.Call, labels []string, more ...command.TypedFlag) string {
 	set := strings.Join(nameset.Fold(labels), ",")
 	if s.argsFor == nil || set == "" || len(set) > maxRepeat {
 		return ""
 	}
 	selectors := Selectors()
-	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool { return selectors.Has(f.Name) })
+	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool {
+		return selectors.Has(f.Name) || slices.ContainsFunc(more, func(m command.TypedFlag) bool { return m.Name == f.Name })
+	})
 	return c.Repeat(s.argsFor(set), append(flags, more...))
 }
 
@@ -31,7 +33,7 @@ func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 	if left.Unlinked && withoutSSHHint(c, "") == orOrder { // the same command would fail again
 		more = append(more, orOrderFlag)
 	}
-	line := s.lineFor(c, slices.Concat(left.Failed, left.NotBegun), more)
+	line := s.LineFor(c, slices.Concat(left.Failed, left.NotBegun), more...)
 	if line == "" || s.DryRun {
 		return
 	}

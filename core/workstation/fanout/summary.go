@@ -52,7 +52,7 @@ func (r *Report) Conclude(end Ending) error {
 		err = c.Print(wire.Results{Schema: wire.SchemaResults, Results: r.Results(), OK: sum.OK, Failed: sum.Failed,
 			NotBegun: sum.NotBegun, Waiting: sum.Waiting, Batch: sum.Batch})
 	default:
-		err = end.Text(c, r.left())
+		err = end.Text(c, r.Left())
 	}
 	return cmp.Or(r.Broken(), err)
 }
@@ -85,7 +85,8 @@ func (r *Report) successes() (done []Done) {
 	return done
 }
 
-func (r *Report) left() Left {
+// Left returns the machines that have not succeeded.
+func (r *Report) Left() Left {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	left := Left{Counts: fmt.Sprintf("%d ok, %d failed", r.sum.OK, r.sum.Failed)}

@@ -420,8 +420,9 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	if err == nil && o.Terms.Release != nil && o.Succeeded() {
 		err = s.installed(t, o, report.Releases, now)
 	}
-	if err == nil && o.BringsUpToDate() && o.Succeeded() {
-		err = t.resolveUpdatesBefore(o, now)
+	_, correction := wire.CorrectionOf(o.Terms.Batch)
+	if err == nil && (o.BringsUpToDate() || correction > 0) && o.Succeeded() {
+		err = t.resolveFailuresBefore(o, now)
 	}
 	return true, err
 }

@@ -65,9 +65,9 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 	return latest, err
 }
 
-// resolveUpdatesBefore resolves the failed updates of an agent or a list that a later update has made good. Any submitter can call
-// an order an update, so a limited person's order resolves nothing of others.
-func (t *tx) resolveUpdatesBefore(success *order.Order, now time.Time) error {
+// resolveFailuresBefore resolves the failed updates of an agent or a list that a later update has made good, and the failures
+// that a batch corrects (see wire.Corrects). Any submitter can claim either, so a limited person's order resolves nothing of others.
+func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	person, _, err := get[personRecord](t, Persons, success.Terms.Person(success.Submitter))
 	if err != nil {
 		return err
@@ -79,7 +79,8 @@ func (t *tx) resolveUpdatesBefore(success *order.Order, now time.Time) error {
 	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
 	for _, o := range earlier {
 		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
-		if counts && o.BringsUpToDate() && o.Terms.Kind == success.Terms.Kind && o.Failed(now) && !o.Terms.Resolved {
+		updates := o.BringsUpToDate() && o.Terms.Kind == success.Terms.Kind
+		if counts && (updates || wire.Corrects(success.Terms.Batch, o.Terms.Batch)) && o.Failed(now) && !o.Terms.Resolved {
 			o.Terms.Resolved = true
 			t.putRecords(o)
 		}

@@ -171,7 +171,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		submitted = submitted || m.Order.ID != ""
 		retriable = retriable || m.Order.ID != "" && m.Order.Failed()
 		if slices.Contains([]string{wire.OrderUndone, wire.OrderUndoFailed, wire.OrderUnverified}, m.Order.Code) {
-			retryText = "first fix the cause; to run the same change again"
+			retryText = "if the cause was on the machines, run the same scripts again"
 		}
 	}
 	if !submitted {
