@@ -27,14 +27,20 @@ func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) 
 	return err
 }
 
+const ownAccountHint = "use --scope user, without --sudo, for an agent in your own account"
+
 // checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
 func checkSystemDisk(f *hostshell.Facts) error {
-	const hint = "use --scope user, or mount a file system with the options rw and exec at /var/lib/fleet-agent"
+	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
+	if !f.ReadOnly {
+		hint += ", as with this line in /etc/fstab: /var/lib/fleet-agent /var/lib/fleet-agent none bind,exec,nosuid 0 0"
+	}
+	hint += "\nor " + ownAccountHint
 	switch {
 	case f.ReadOnly:
-		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.Base).WithHint(hint)
+		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.Base).WithHint("%s", hint)
 	case f.NoExec:
-		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.Base).WithHint(hint)
+		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.Base).WithHint("%s", hint)
 	}
 	return nil
 }
@@ -57,7 +63,7 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 		}
 		if disk.ReadOnly {
 			return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service: %s is read-only", disk.Base).
-				WithHint("use --scope user")
+				WithHint(ownAccountHint)
 		}
 	}
 	return nil

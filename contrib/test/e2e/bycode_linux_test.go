@@ -46,6 +46,11 @@ type atTerminal struct {
 
 func (w *world) atTerminal(args ...string) *atTerminal {
 	w.t.Helper()
+	return w.programAtTerminal("fleet", args...)
+}
+
+func (w *world) programAtTerminal(name string, args ...string) *atTerminal {
+	w.t.Helper()
 	master, tty, err := pty.Open()
 	if err != nil {
 		w.t.Fatal(err)
@@ -56,7 +61,7 @@ func (w *world) atTerminal(args ...string) *atTerminal {
 		io.Copy(&a.screen, master)
 		close(read)
 	}()
-	c := w.cmd(w.t.Context(), "fleet", args...)
+	c := w.cmd(w.t.Context(), name, args...)
 	c.Env = slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_INPUT=1" })
 	c.Stdin, c.Stdout, c.Stderr = tty, tty, tty
 	if err := c.Start(); err != nil {

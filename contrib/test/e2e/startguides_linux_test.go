@@ -11,6 +11,18 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
+// pendingUpgrade gives a host a local mirror with version 2 of a package, whose configuration file the administrator has edited.
+const pendingUpgrade = `set -e; mkdir -p /srv/mirror /srv/shop/DEBIAN /srv/shop/etc /srv/lists/partial; cd /srv
+echo /etc/shop.conf >shop/DEBIAN/conffiles
+for v in 1 2; do
+  printf 'Package: shop\nVersion: %s\nArchitecture: all\nMaintainer: -\nDescription: -\n' $v >shop/DEBIAN/control
+  echo $v >shop/etc/shop.conf; dpkg-deb -b shop mirror/$v.deb
+done
+dpkg -i mirror/1.deb; echo edited >/etc/shop.conf
+{ cat shop/DEBIAN/control; echo Filename: ./2.deb; echo Size: $(wc -c <mirror/2.deb); echo SHA256: $(sha256sum <mirror/2.deb | cut -c-64); } >mirror/Packages
+echo 'deb [trusted=yes] file:/srv/mirror ./' >/etc/apt/sources.list
+echo 'Dir::Etc::SourceParts "/dev/null"; Dir::State::Lists "/srv/lists";' >/etc/apt/apt.conf.d/zz-mirror`
+
 func TestServersGuideWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
@@ -26,10 +38,9 @@ func TestServersGuideWorks(t *testing.T) {
 		r.sh(h, "root", "echo 'mo ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/mo")
 		r.authorize(h, "dana")
 		r.authorize(h, "mo")
+		r.sh(h, "root", pendingUpgrade)
 	}
-	r.answer("apt-get", "echo >>/var/log/patched") // the hosts have no package mirror
-	r.answer(" | jq -r .name", "")                 // nor do they have jq
-	r.answer("--window 02:00-04:00", "--soak 0")   // the test cannot wait for the night
+	r.answer("--window 02:00-04:00", "--soak 0") // the test cannot wait for the night
 
 	r.types("servers", "Install from an inventory")
 	r.types("servers", "Add a colleague")
@@ -38,9 +49,13 @@ func TestServersGuideWorks(t *testing.T) {
 		t.Error("the colleague is not root")
 	}
 	r.types("servers", "Ask all servers a question", "openssl", " mo ")
+	r.sh(r.laptop, "dana", `grep -q '^"web2","openssl' ~/openssl.csv`)
+	r.answer("dpkg-query -W openssl |", "grep -q web1 /etc/hostname |")
+	r.types("servers", "Ask all servers a question")
+	r.sh(r.laptop, "dana", `grep -x '"web1",""' ~/openssl.csv && grep -x '"web2","FAILED"' ~/openssl.csv`)
 	r.types("servers", "Patch at night", "2 ok")
 	for name, h := range servers {
-		r.sh(h, "root", "grep -q upgrade /var/log/patched")
+		r.sh(h, "root", "dpkg-query -W -f '${Version} ${Status}' shop | grep -x '2 install ok installed' && grep -x edited /etc/shop.conf")
 		if h.Boots() != 2 {
 			t.Errorf("%s has booted %d times", name, h.Boots())
 		}

@@ -95,6 +95,8 @@ func noteUnknownLabels(ctx context.Context, c *command.Call, client *planeclient
 		}
 		advice := similarKeys(term.Key, keys.Words)
 		switch {
+		case slices.Contains(keys.Words, "group."+term.Key):
+			advice = "; did you mean group." + term.Key + "?"
 		case term.Key == "name" && term.Not:
 			advice = "; to leave out a machine by its name, use --except"
 		case term.Key == "name":

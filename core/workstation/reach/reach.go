@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -207,10 +208,22 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 	if t.note != nil && ctx.Err() == nil {
 		t.note(err)
 	}
+	if fault.CodeOf(err) == "not_installed" && t.m.Link != nil {
+		err = adviseReinstall(err, *t.m.Link)
+	}
 	if err != nil && t.explain != nil {
 		err = t.explain(err)
 	}
 	return conn, a, err
+}
+
+// adviseReinstall gives the command with which a reinstalled host keeps its machine's name and labels.
+func adviseReinstall(err error, l operator.Link) error {
+	words := []string{"fleet", "install", l.Machine, "--replace"}
+	if l.Name != "" {
+		words = append(words, "--name", l.Name)
+	}
+	return fault.Of(err).WithHint("if the host was reinstalled: %s", command.Quote(words...))
 }
 
 // Explain makes the Target of a link pass its errors through explain(). Call it before the first use.

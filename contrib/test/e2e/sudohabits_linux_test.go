@@ -1,0 +1,137 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// watchfulSudo makes sudo count failures with pam_faillock, and keeps its mails.
+const watchfulSudo = `mkdir -p /run/faillock; : >/var/tmp/mails
+printf '#!/bin/sh\ncat >>/var/tmp/mails\n' >/opt/mailer; chmod 755 /opt/mailer
+cat >/etc/pam.d/sudo <<END
+auth requisite pam_faillock.so preauth
+auth [success=1 default=bad] pam_unix.so
+auth [default=die] pam_faillock.so authfail
+auth sufficient pam_faillock.so authsucc
+@include common-account
+@include common-session-noninteractive
+END
+echo 'Defaults:dana,mo !requiretty' >>/etc/sudoers.d/defaults`
+
+// passwordServers is mo's computer, with two servers whose sudo needs his password.
+type passwordServers struct {
+	*world
+	web, db *lab.Host
+}
+
+func TestSudoPasswordDoesNoHarm(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	const defaults = "mail_badpass, mailerpath=/opt/mailer, requiretty"
+	s := passwordServers{w, w.sudoHost(lab.HostSpec{Name: "web"}, defaults), w.sudoHost(lab.HostSpec{Name: "db"}, defaults)}
+	for _, h := range []*lab.Host{s.web, s.db} {
+		w.sh(h, "root", watchfulSudo)
+		w.withAskpass(sudoPassword).install(h, "mo", h.Name()+"1", "--sudo", "--yes", "--label", "group."+h.Name()+"=yes")
+	}
+	s.pipelineTakesTurns()
+	s.typingErrorCountsOnce()
+	s.reinstallHintKeepsMachine()
+	s.otherPasswordIsRemembered()
+	w.startMux()
+	s.playbookRunsUnchanged()
+	if mails := w.sh(s.web, "root", "cat /var/tmp/mails"); mails != "" {
+		t.Errorf("root has got mail:\n%s", mails)
+	}
+	s.endedRuleEndsNewWork()
+}
+
+// inShell returns the same computer, on which the methods start programs of /usr/bin.
+func (w *world) inShell() *world {
+	shell := *w
+	shell.bin = "/usr/bin"
+	return &shell
+}
+
+func (s passwordServers) pipelineTakesTurns() {
+	at := s.inShell().programAtTerminal("setsid", "--wait", "--ctty", "sh", "-c", "fleet exec web1 -- echo dump | fleet exec -i db1 -- tr d j; stty -a")
+	for prompts := 1; prompts <= 2; prompts++ {
+		s.poll("the next prompt", func() error {
+			if screen := at.screen.String(); strings.Count(screen, "sudo password of") != prompts {
+				return errors.New(screen)
+			}
+			return nil
+		})
+		at.keys.Write([]byte(sudoPassword + "\n"))
+	}
+	s.screen(&at.screen, "jump")
+	s.screen(&at.screen, " echo ")
+	if screen := at.screen.String(); strings.Contains(screen, sudoPassword) {
+		s.t.Errorf("the password is on the screen: %s", screen)
+	}
+}
+
+func (s passwordServers) typingErrorCountsOnce() {
+	s.fails(255, "needs your password", "exec", "web1", "--", "true")
+	s.withAskpass("wrong").fails(255, "has refused the password", "exec", "web1", "--", "true")
+	s.nothing(s.web, "root", "pgrep -x sudo")
+	if tally := s.sh(s.web, "root", "faillock --user mo"); strings.Count(tally+"\n", " V\n") != 1 {
+		s.t.Errorf("want one failure:\n%s", tally)
+	}
+}
+
+func (s passwordServers) reinstallHintKeepsMachine() {
+	mo := s.withAskpass(sudoPassword)
+	s.sh(s.db, "root", "systemctl stop fleet-agent@root; mv /var/lib/fleet-agent /var/tmp/")
+	said := mo.fails(255, "no agent is installed", "exec", "db1", "--", "true")
+	mo.inShell().must("sh", "-c", regexp.MustCompile(`fleet install .*`).FindString(said.err))
+	s.hasMachines(2)
+	mo.shows("db1: root", "exec", "-l", "group.db", "--", "id", "-un")
+	s.shows("did you mean group.db?", "ls", "-l", "db")
+}
+
+func (s passwordServers) otherPasswordIsRemembered() {
+	s.sh(s.db, "root", "echo mo:other | chpasswd")
+	mo := s.withAskpass(sudoPassword)
+	s.saveScript("askpass", fmt.Sprintf("#!/bin/sh\necho \"$1\" >>%s/prompts\ncase $1 in *%s*) echo other;; *) echo \"$ANSWER\";; esac\n", s.dir, s.db.Addr()))
+	for range 2 {
+		mo.shows("2 ok", "exec", "--all", "--", "true")
+	}
+	if prompts := s.readFile("prompts"); strings.Count(prompts, "it differs") != 1 {
+		s.t.Errorf("want one refusal in two commands:\n%s", prompts)
+	}
+	s.sh(s.db, "root", "chage -d 0 mo")
+	mo.fails(255, "has expired", "exec", "db1", "--", "true")
+}
+
+func (s passwordServers) playbookRunsUnchanged() {
+	s.sh(s.web, "root", "echo 'Defaults:root !requiretty' >/etc/sudoers.d/pipelining")
+	defer s.sh(s.web, "root", "rm /etc/sudoers.d/pipelining")
+	s.saveScript("site.yml", "- hosts: web\n  remote_user: mo\n  become: true\n  gather_facts: false\n  tasks:\n  - copy: content=played dest=/etc/played\n")
+	recipe := regexp.MustCompile("(?s)```sh\n([^`]*ansible-playbook[^`]*)```").FindStringSubmatch(readMatching(s.t, "../../../docs/guides/*.md"))
+	s.withAskpass(sudoPassword).inShell().must("sh", "-ec", "cd "+s.dir+"\n"+strings.TrimSpace(recipe[1])+" -e ansible_user=root")
+	s.sh(s.web, "root", "grep -q played /etc/played")
+	if prompts := s.readFile("prompts"); strings.Count(prompts, "sudo password") != 1 {
+		s.t.Errorf("want one prompt for the playbook:\n%s", prompts)
+	}
+}
+
+func (s passwordServers) endedRuleEndsNewWork() {
+	open := s.atTerminal("exec", "-t", "web1", "--", "sh", "-c", "echo open; read line; mv /var/tmp/mo /etc/sudoers.d/")
+	s.screen(&open.screen, "open")
+	s.sh(s.web, "root", "mv /etc/sudoers.d/mo /var/tmp/")
+	s.fails(255, "no longer lets you", "exec", "web1", "--", "true")
+	s.fails(7, "no longer lets you", "stop", "web1")
+	open.keys.Write([]byte("\r"))
+	if exit := <-open.exit; exit != 0 {
+		s.t.Errorf("the open session has ended with %d: %s", exit, open.screen.String())
+	}
+	s.must("fleet", "exec", "web1", "--", "true")
+
+	s.sh(s.web, "root", "usermod --lock mo")
+	s.fails(255, "sudo at", "exec", "web1", "--", "true")
+}
