@@ -8,6 +8,7 @@
 #
 # As root on Linux, the end-to-end tests start their own hosts. Tests that cannot run here are skipped, and the
 # last lines list them with the reasons. RACE=1 enables the race detector in every mode.
+# "race" lists its tests in .cache/tests-passed. If FLEET_PASSED names that file, "first" does not repeat them.
 set -eu
 cd "$(dirname "$0")/../.."
 . contrib/test/goenv.sh
@@ -32,6 +33,7 @@ first)
   contrib/setup.sh test
   rm -f $left
   make --no-print-directory "artifact-linux-$(go env GOARCH)" >/dev/null
+  if [ -n "${FLEET_PASSED:-}" ]; then flags="$flags -exec $PWD/contrib/test/skippassed.sh"; fi
   # No result is reused, because go test does not notice changes in the programs that a test builds.
   # The packages that wait longest start first.
   FLEET_TIER=first FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -leave $left -- $flags -count=1 \
@@ -47,8 +49,9 @@ race)
   # A package without goroutines and locks is covered by its callers. The scripts of clitest run programs that lack the detector.
   packages=$(grep -rlE --include='*.go' '(^|[[:space:]])go (func|[A-Za-z_.]+\()|\.Go\(|AfterFunc|"sync(/atomic)?"' agentd core planed plugins transports |
     xargs dirname | sort -u | grep -vE '/clitest$|/testdata/' | sed 's|^|./|')
+  mkdir -p .cache
   # This test has one goroutine, and needs two minutes with the detector.
-  FLEET_TIER=first exec go run ./contrib/test/testrun -- $flags -short -p 3 -skip '^TestLimiterForgetsSources$' ./agentd/e2e $packages
+  FLEET_TIER=first exec go run ./contrib/test/testrun -passed .cache/tests-passed -- $flags -count=1 -short -p 3 -skip '^TestLimiterForgetsSources$' ./agentd/e2e $packages
   ;;
 *)
   echo "usage: contrib/test/run.sh quick|first|rest|race" >&2

@@ -1,10 +1,10 @@
 // Command testrun runs go test, and prints what a person needs to know about the run: the time of each package with
 // its slowest tests, the output of the tests that failed, the skipped tests with their reasons, and the counts.
 //
-//	go run ./contrib/test/testrun [-leave FILE | -resume FILE] -- [FLAGS OF GO TEST] [PACKAGE...]
+//	go run ./contrib/test/testrun [-leave FILE | -resume FILE] [-passed FILE] -- [FLAGS OF GO TEST] [PACKAGE...]
 //
 // With -leave, it writes the tests that tier.Slow has skipped to FILE. With -resume, it runs the tests in FILE, and
-// takes no packages.
+// takes no packages. With -passed, it writes the tests that have passed with all of their subtests.
 package main
 
 import (
@@ -19,14 +19,15 @@ import (
 func main() {
 	leave := flag.String("leave", "", "write the tests that are left to make test-all to `FILE`")
 	resume := flag.String("resume", "", "run the tests in `FILE`")
+	passed := flag.String("passed", "", "write the tests that have passed completely to `FILE`")
 	flag.Parse()
-	if err := runTests(*leave, *resume, flag.Args()); err != nil {
+	if err := runTests(*leave, *resume, *passed, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "testrun:", err)
 		os.Exit(1)
 	}
 }
 
-func runTests(leave, resume string, args []string) error {
+func runTests(leave, resume, passed string, args []string) error {
 	began := time.Now()
 	r := newReport(os.Stdout)
 	var due []test
@@ -41,6 +42,9 @@ func runTests(leave, resume string, args []string) error {
 	err = errors.Join(err, r.checkEnded(due))
 	if leave != "" {
 		err = errors.Join(err, writeTests(leave, r.leftSlowestFirst()))
+	}
+	if passed != "" {
+		err = errors.Join(err, writeTests(passed, r.complete))
 	}
 	r.summary(time.Since(began))
 	return err

@@ -105,3 +105,12 @@ func TestEachTestRunsInOneTier(t *testing.T) {
 		t.Errorf("%v has not run in the first tier alone", quick)
 	}
 }
+
+func TestOnlyCompleteTestsAreNotRepeated(t *testing.T) {
+	if partly := runSample(t, "first", "-test.run=^TestSample$"); len(partly.complete) > 0 {
+		t.Errorf("%v has skipped subtests", partly.complete)
+	}
+	if whole := runSample(t, "", "-test.run=^TestSample$"); !slices.Equal(whole.complete, []test{{"p", "TestSample"}}) {
+		t.Errorf("got %v", whole.complete)
+	}
+}

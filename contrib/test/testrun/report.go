@@ -28,18 +28,21 @@ type event struct {
 
 // report prints the events of a run, and counts its tests. A subtest counts as a test.
 type report struct {
-	out     io.Writer
-	said    map[test][]string   // output of each test until it ends
-	slow    map[string][]event  // ends of the slow tests, by package
-	skipped map[string][]string // names of the skipped tests, by the reason for skipping them
-	left    []test              // skipped by tier.Slow
-	ended   map[test]bool       // passed, failed, or skipped for another reason
+	out      io.Writer
+	said     map[test][]string   // output of each test until it ends
+	slow     map[string][]event  // ends of the slow tests, by package
+	skipped  map[string][]string // names of the skipped tests, by the reason for skipping them
+	left     []test              // skipped by tier.Slow
+	ended    map[test]bool       // passed, failed, or skipped for another reason
+	partial  map[test]bool       // tests with a skipped subtest
+	complete []test              // passed with all of their subtests
 
 	passed, failed int
 }
 
 func newReport(out io.Writer) *report {
-	return &report{out: out, said: map[test][]string{}, slow: map[string][]event{}, skipped: map[string][]string{}, ended: map[test]bool{}}
+	return &report{out: out, said: map[test][]string{}, slow: map[string][]event{}, skipped: map[string][]string{},
+		ended: map[test]bool{}, partial: map[test]bool{}}
 }
 
 func (r *report) read(from io.Reader) error {
@@ -84,17 +87,22 @@ func (r *report) takeOfPackage(e event) {
 
 func (r *report) takeOfTest(e event) {
 	t := test{e.Package, e.Test}
+	parent, _, isSubtest := strings.Cut(e.Test, "/")
 	switch e.Action {
 	case "output":
 		r.said[t] = append(r.said[t], e.Output)
 		return
 	case "pass":
 		r.passed++
+		if !isSubtest && !r.partial[t] {
+			r.complete = append(r.complete, t)
+		}
 	case "fail":
 		r.failed++
 		r.ended[test{pkg: e.Package}] = true // the failure of the package is counted
 		fmt.Fprint(r.out, strings.Join(r.said[t], ""))
 	case "skip":
+		r.partial[test{e.Package, parent}] = true
 		why := reason(r.said[t])
 		if strings.HasSuffix(why, tier.Reason) {
 			r.left = append(r.left, t)
