@@ -160,7 +160,7 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	}
 	has := m.Release(r.Latest.Name)
 	stands := versions.Of(has, orders)
-	if has.Version != "" && naming.Freezes(m.Labels, has.Name) {
+	if has.Version != "" && standing.Freezes(m.Labels, has.Name) {
 		stands.State = stands.WhileFrozen(has)
 	}
 	r.All++

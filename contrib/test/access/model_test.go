@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -68,7 +69,7 @@ func (l limits) keys(machines []teamdir.Machine) []wire.Signer {
 }
 
 // drawWork returns random work, and whether it is inside the limits.
-func (l limits) drawWork(r *rand.Rand) (w batch.Work, inside bool) {
+func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 	text := one(r, slices.Concat(commands, scripts, []string{"true"})...)
 	for word := range strings.FieldsSeq(text) {
 		w.Argv = append(w.Argv, wire.Exact(word))
@@ -102,7 +103,7 @@ func (l limits) drawWork(r *rand.Rand) (w batch.Work, inside bool) {
 }
 
 // orderOf returns the order for some work, without its machine.
-func orderOf(w batch.Work) wire.Order {
+func orderOf(w orderspec.Work) wire.Order {
 	grant := wire.DepotGrant{URL: "https://depot.example", Token: "token", Until: wire.HashedTime{Time: today}}
 	o := wire.Order{Argv: w.Argv, Script: w.Script, Dir: w.Dir, Repair: w.Repair, Release: w.Release,
 		Depot: &wire.OrderDepot{DepotGrant: grant, Readers: []string{"reader"}, Fetch: w.Fetch}}

@@ -30,7 +30,7 @@ func (s *shaper) ownEncoding(t types.Type) *catalog.Shape {
 	switch name := types.TypeString(types.Unalias(t), (*types.Package).Name); {
 	case slices.Contains([]string{"time.Time", "wire.Time", "wire.HashedTime"}, name):
 		return &catalog.Shape{Types: []string{"string"}, Format: "date-time"}
-	case slices.Contains([]string{"wire.Exact", "wire.Bytes", "batch.FileName"}, name):
+	case slices.Contains([]string{"wire.Exact", "wire.Bytes", "orderspec.FileName"}, name):
 		return &catalog.Shape{Types: []string{"string", "object"}, Properties: map[string]*catalog.Shape{"b64": base64Shape()}}
 	case name == "json.RawMessage":
 		return shapeOf()

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
@@ -117,8 +118,8 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	}
 	for _, a := range args {
 		k, v, set := strings.Cut(a, "=")
-		if set && k == naming.WindowLabel {
-			window, err := naming.Window(map[string]string{k: v})
+		if set && k == standing.WindowLabel {
+			window, err := standing.Window(map[string]string{k: v})
 			if err != nil {
 				return req, fault.Usagef("%w", err)
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch"
@@ -22,7 +23,7 @@ releases. Both need an upgraded team. They guard against slips, not against a st
 older command lines ignore them.`
 
 // changeLabels are the labels that say when a machine may change.
-var changeLabels = []string{naming.WindowLabel, naming.FreezeLabel}
+var changeLabels = []string{standing.WindowLabel, standing.FreezeLabel}
 
 // checkOwnLabels refuses or names the labels with the prefix "fleet." that would have no effect.
 func checkOwnLabels(c *command.Call, plane *operator.Plane, req wire.LabelRequest) error {

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -81,7 +82,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 		list.Machines = append(list.Machines, found.Machines...)
 	}
 	n.watching = true
-	except := planeclient.NewNameSet(strings.Fields(n.except))
+	except := nameset.NewSet(strings.Fields(n.except))
 	list.Machines = slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return except.Has(m.Name, m.ID) })
 	planeclient.SortMachines(list.Machines)
 	list.Machines = slices.CompactFunc(list.Machines, func(a, b wire.Machine) bool { return a.ID == b.ID })

@@ -11,8 +11,8 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/factory"
@@ -123,7 +123,7 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 	if len(m.Labels) > 0 {
 		row("labels", "%s", view.Pairs(m.Labels))
 	}
-	if window, _ := naming.Window(m.Labels); !window.IsZero() { // the row above shows an invalid value
+	if window, _ := standing.Window(m.Labels); !window.IsZero() { // the row above shows an invalid value
 		row("window", "%s", batch.MachineWindow{Window: window, UTCOffset: m.Facts[wire.FactUTCOffset]}.Describe(time.Time{}))
 	}
 	if m.LastCheckAgeS == nil {
@@ -163,7 +163,7 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 		} else if r.CheckStopped {
 			health = ", its check is stopped"
 		}
-		if naming.Freezes(m.Labels, r.Name) {
+		if standing.Freezes(m.Labels, r.Name) {
 			health += ", frozen"
 		}
 		w.Printf("%-12s %s%s\n", heading, view.Clean(r.String()), health)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/scriptfile"
@@ -30,7 +31,7 @@ type orderOptions struct {
 	values             valueOptions
 	timeout            time.Duration
 	timeoutSet         bool
-	window             batch.Window
+	window             orderspec.Window
 	pacing             ordering.Pacing
 	phases             phaseOptions
 	signKey            string
@@ -99,7 +100,7 @@ func (o *orderOptions) check() error {
 
 // job reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
 func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
-	job := batch.Job{Work: batch.Work{
+	job := batch.Job{Work: orderspec.Work{
 		Workspace: o.workDir.Workspace,
 		Dir:       o.workDir.Dir,
 		Replaces:  o.replaces,

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
@@ -63,7 +63,7 @@ func (o *phaseOptions) check(repair bool) error {
 }
 
 // addTo reads the scripts, and adds the phases to the work. "input" is the order's standard input.
-func (o *phaseOptions) addTo(c *command.Call, work *batch.Work, input []byte) (err error) {
+func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte) (err error) {
 	if !o.given() {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -23,7 +24,7 @@ type retryOptions struct {
 	cancelled bool
 	values    valueOptions
 	each      eachOptions
-	window    batch.Window
+	window    orderspec.Window
 	signKey   string
 	wait      bool
 }

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -180,7 +181,7 @@ func (opts *runOptions) request(ctx context.Context, client *ordering.Client, jo
 		if err != nil {
 			return request, err
 		}
-		job.FirstOrder = batch.FirstOrderID(request.Batch, person)
+		job.FirstOrder = orderspec.FirstOrderID(request.Batch, person)
 	}
 	request.Jobs = []batch.Job{job}
 	if !opts.idSet {

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -17,7 +17,7 @@ import (
 type backOptions struct {
 	name, signKey string
 	to            string
-	window        batch.Window
+	window        orderspec.Window
 	selectOptions
 	planOptions
 }

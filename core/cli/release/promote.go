@@ -9,8 +9,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -21,7 +21,7 @@ type promoteOptions struct {
 	version, signKey string
 	withEach         bool
 	pacing           ordering.Pacing
-	window           batch.Window
+	window           orderspec.Window
 	selectOptions
 	planOptions
 }

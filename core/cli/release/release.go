@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -43,11 +43,11 @@ A program named fleet-release on your PATH replaces this command.`,
 }
 
 // windowFlag returns --window for a command whose orders would have the window of their version.
-func windowFlag(w *batch.Window) command.Flag {
+func windowFlag(w *orderspec.Window) command.Flag {
 	return command.String(&w.Daily, "window", "", "start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").SetAnywhere(&w.DailySet)
 }
 
-func checkWindow(w batch.Window) error { return w.ApplyDaily(new(batch.Work)) }
+func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.Work)) }
 
 // opened has the releases that a command works on.
 type opened struct {

@@ -16,11 +16,11 @@ type localFilter struct {
 	wire.MachineFilter
 	facts, releases wire.Selector
 	sets            []wire.LabelSet
-	names, except   NameSet
+	names, except   nameset.Set
 }
 
 func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
-	l := &localFilter{MachineFilter: f, names: NewNameSet(strings.Fields(f.Names)), except: NewNameSet(strings.Fields(f.Except))}
+	l := &localFilter{MachineFilter: f, names: nameset.NewSet(strings.Fields(f.Names)), except: nameset.NewSet(strings.Fields(f.Except))}
 	var err error
 	if l.facts, err = wire.ParseFactConditions(f.Facts); err != nil {
 		return nil, fault.Usagef("--fact: %s", err)
@@ -63,28 +63,4 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 // mayHide reports whether the plane may have made the stored value of a fact out of this one (R18).
 func mayHide(stored, value string) bool {
 	return stored != value && (stored == redact.Addresses(value) || stored == redact.Mark && redact.LooksLikeAddress(value))
-}
-
-// NameSet holds exact names, IDs, and patterns for names.
-type NameSet struct {
-	exact    map[string]bool
-	patterns []string
-}
-
-// NewNameSet returns the set of the results of nameset.Expand.
-func NewNameSet(words []string) NameSet {
-	s := NameSet{exact: map[string]bool{}}
-	for _, word := range words {
-		if nameset.IsPattern(word) {
-			s.patterns = append(s.patterns, word)
-		} else {
-			s.exact[word] = true
-		}
-	}
-	return s
-}
-
-// Has reports whether a machine is in the set.
-func (s NameSet) Has(name, id string) bool {
-	return s.exact[name] || s.exact[id] || slices.ContainsFunc(s.patterns, func(p string) bool { return nameset.Match(p, name) })
 }

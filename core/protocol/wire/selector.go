@@ -2,6 +2,7 @@ package wire
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -55,4 +56,36 @@ func (s Selector) Match(labels map[string]string) bool {
 		}
 	}
 	return true
+}
+
+// LabelSelector is a parsed selector with all kinds of terms.
+type LabelSelector struct {
+	terms Selector
+	sets  []LabelSet
+}
+
+// ParseLabelSelector parses the text of --selector.
+func ParseLabelSelector(selector string) (s LabelSelector, err error) {
+	plain, sets, err := SplitSelector(selector)
+	if err != nil {
+		return s, err
+	}
+	terms, err := ParseSelector(plain)
+	return LabelSelector{terms, sets}, err
+}
+
+// Match reports whether the labels satisfy all terms.
+func (s LabelSelector) Match(labels map[string]string) bool {
+	return s.terms.Match(labels) && !slices.ContainsFunc(s.sets, func(set LabelSet) bool { return !set.Match(labels) })
+}
+
+// Keys returns the keys that the terms use.
+func (s LabelSelector) Keys() (keys []string) {
+	for _, term := range s.terms {
+		keys = append(keys, term.Key)
+	}
+	for _, set := range s.sets {
+		keys = append(keys, set.Key)
+	}
+	return keys
 }

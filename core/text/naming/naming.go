@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/redact"
 )
@@ -59,7 +60,7 @@ func CheckLabels(labels map[string]string) error {
 	if _, err := AllowedSilence(labels); err != nil {
 		return err
 	}
-	if err := checkChangeLabels(labels); err != nil {
+	if err := standing.CheckLabels(labels); err != nil {
 		return err
 	}
 	if value, ok := labels[IntervalLabel]; ok {
@@ -101,4 +102,14 @@ func respell(word string) string {
 		}
 	}
 	return ""
+}
+
+// OwnLabels has the keys with the prefix "fleet." that mean something.
+var OwnLabels = []string{standing.FreezeLabel, IntervalLabel, SilenceLabel, standing.WindowLabel}
+
+// WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
+func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
+	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) {
+		notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(OwnLabels, ", "))
+	}
 }

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release"
 )
 
@@ -160,10 +160,10 @@ func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
 	it := about("release_behind", "cannot get "+name, names)
 	m, who := machines[0], f.Caller.member()
 	switch m.Obstacle.Code {
-	case batch.CodeWithheld:
+	case orderspec.CodeWithheld:
 		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may have its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").By(who),
 			remedy.Remove("if it is not yours", "delete", word(m.ID)).By(who).Destroying("its labels and its access")}
-	case batch.CodeNoEntry:
+	case orderspec.CodeNoEntry:
 		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that has them").By(who)}
 	default:
 		steps := m.Obstacle.Steps()

@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -110,20 +109,9 @@ func quoteExact(argv []wire.Exact) string {
 	return printable.Shell(given...)
 }
 
-// Confine prepares the job of another key for this person's signature. It returns an error unless that key may order it
-// now. For a limited key, it changes the work as a machine does for that key's own order. It changes Argv and Phases in place.
+// Confine is orderspec.Work.Confine with the job's values.
 func (j *Job) Confine(by wire.Signer, now time.Time) error {
-	sample := j.Sample(now)
-	if err := order.Allows(by, sample, now); err != nil {
-		return err
-	}
-	if by.Confined() && len(j.Work.Fetch) > 0 {
-		return errors.New("a machine limits --fetch only in an order that the limited key has signed itself")
-	}
-	order.Confine(by, sample) // the sample shares Argv and Phases with the work
-	j.Work.GuardFiles = sample.GuardFiles
-	j.Work.Replaces = sample.Replaces
-	return nil
+	return j.Work.Confine(by, j.Values.Env, j.Values.Input, now)
 }
 
 // useSharedFiles makes the job name the files of a record, and expire while the built-in depot has them. A bucket keeps

@@ -6,8 +6,11 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 )
+
+var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.UTC)
 
 func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 	script := []byte("#!/bin/sh\ndeploy\n")
@@ -36,7 +39,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		"files without a right": {limited(false, later), withFiles, ""},
 		"files":                 {limited(true, later), withFiles, "deploy.sh with guarded files"},
 	} {
-		job := &Job{Work: Work{Argv: []wire.Exact{"any.sh"}, Script: script}, Machines: []lookup.Machine{{ID: "box"}}}
+		job := &Job{Work: orderspec.Work{Argv: []wire.Exact{"any.sh"}, Script: script}, Machines: []lookup.Machine{{ID: "box"}}}
 		if c.change != nil {
 			c.change(job)
 		}
@@ -63,14 +66,14 @@ func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 		life            time.Duration
 		exit            int
 	}{
-		"long enough":       {upload: lasting(30 * day), builtIn: true, life: UsualExpiry},
+		"long enough":       {upload: lasting(30 * day), builtIn: true, life: orderspec.UsualExpiry},
 		"default is cut":    {upload: lasting(7 * day), builtIn: true, life: 6 * day},
 		"choice is refused": {upload: lasting(7 * day), builtIn: true, chosen: true, exit: fault.Usage},
 		"expired":           {upload: lasting(time.Minute), builtIn: true, exit: fault.NotFound},
-		"bucket":            {upload: lasting(-day), life: UsualExpiry},
+		"bucket":            {upload: lasting(-day), life: orderspec.UsualExpiry},
 		"no upload":         {exit: fault.NotFound},
 	} {
-		job := &Job{Work: Work{Life: UsualExpiry}, ExpiryChosen: c.chosen}
+		job := &Job{Work: orderspec.Work{Life: orderspec.UsualExpiry}, ExpiryChosen: c.chosen}
 		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
 		if f == nil && job.Work.Life != c.life || f != nil && f.Exit != c.exit {
 			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Life, f)

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -41,12 +42,6 @@ type EachReceiver struct {
 	// instead of sealing an entry.
 	Unjoined error
 }
-
-// Codes of the errors for a machine that gets no order because of --each.
-const (
-	CodeNoEntry  = "no_entry"
-	CodeWithheld = "entry_withheld"
-)
 
 // EachDir is the directory of --each.
 type EachDir string
@@ -94,7 +89,7 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if !d.has(machine) {
-		return nil, fault.New(fault.NotFound, CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), NearMiss(machine, d.names()))
+		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), orderspec.NearMiss(machine, d.names()))
 	}
 	var archive boundedBuffer
 	packer := parcel.NewPacker(&archive)
@@ -141,13 +136,13 @@ func (p *Plan) addEach() {
 	var withheld []*Addressee
 	for _, a := range withoutError(p.Addressees) {
 		a.Err = p.by.addSecrets(a)
-		if fault.CodeOf(a.Err) == CodeWithheld {
+		if fault.CodeOf(a.Err) == orderspec.CodeWithheld {
 			withheld = append(withheld, a)
 		}
 	}
 	nameInHints(withheld)
 	if len(withheld) < len(p.Addressees) {
-		p.Addressees = slices.DeleteFunc(p.Addressees, func(a *Addressee) bool { return a.Err != nil && fault.Of(a.Err).Code == CodeWithheld })
+		p.Addressees = slices.DeleteFunc(p.Addressees, func(a *Addressee) bool { return a.Err != nil && fault.Of(a.Err).Code == orderspec.CodeWithheld })
 		p.Withheld = slices.Clone(withheld)
 		noteWithheld(p.by.Progress, withheld)
 	}
@@ -173,7 +168,7 @@ func checkConfirmed(labels map[string]string, flag string) error {
 	if _, unconfirmed := labels[naming.UnconfirmedLabel]; !unconfirmed {
 		return nil
 	}
-	return fault.New(fault.Refused, CodeWithheld, "no order, because %s needs a machine that is confirmed", flag).
+	return fault.New(fault.Refused, orderspec.CodeWithheld, "no order, because %s needs a machine that is confirmed", flag).
 		WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
 }
 
@@ -238,7 +233,7 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
-		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because anybody with the admission file could read the entry of --each").
+		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order, because anybody with the admission file could read the entry of --each").
 			WithSteps(remedy.Fix("wait until the machine has joined, or accept that with --with-each"))
 	}
 	return to, err
@@ -259,4 +254,13 @@ func knownName(p *operator.Plane, m lookup.Machine) (string, error) {
 		return "", p.Membership().OrPull(renamed)
 	}
 	return known.Name, p.Entries().CheckNameIsFree(m.ID, known.Name)
+}
+
+// Choose is orderspec.ChooseEntry for the entries in the directory.
+func (d EachDir) Choose(machine string, labels map[string]string) (string, error) {
+	return orderspec.ChooseEntry(machine, labels, d.has)
+}
+
+func (d EachDir) has(name string) bool {
+	return orderspec.IsEntryName(name) && !lacks(os.DirFS(string(d)), name)
 }

@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -29,20 +28,6 @@ func (d EachDir) names() (names []string) {
 		names = append(names, file.Name())
 	}
 	return names
-}
-
-// NearMiss completes the error for a machine without an entry, if a name differs only in letter case, in '_' for '-', or
-// by an extension. Otherwise it returns "".
-func NearMiss(machine string, names []string) string {
-	plain := func(name string) string {
-		return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(name), "_", "-")) + "."
-	}
-	for _, name := range names {
-		if strings.HasPrefix(plain(name), plain(machine)) {
-			return fmt.Sprintf(", only %q", name)
-		}
-	}
-	return ""
 }
 
 // SameEntry reports whether two results of EachDir.Archive have the same content. Of a mode it compares only the owner's

@@ -10,6 +10,7 @@ import (
 	"testing/fstest"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 func entryWith(t testing.TB, content string, mode os.FileMode) []byte {
@@ -37,7 +38,7 @@ func TestEntriesDifferOnlyInContentAndExecutableBit(t *testing.T) {
 
 func TestNearMissIsNamed(t *testing.T) {
 	for name, want := range map[string]bool{"K-1": true, "k-1.txt": true, "k_1": true, "k-10": false} {
-		if got := NearMiss("k-1", []string{"other", name}); strings.Contains(got, name) != want {
+		if got := orderspec.NearMiss("k-1", []string{"other", name}); strings.Contains(got, name) != want {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}

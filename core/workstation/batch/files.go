@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // shipment is the upload that the orders of one job name.
@@ -84,7 +85,7 @@ func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload 
 }
 
 // keepDigest records the digest of the files. In a retry, they must have the recorded digest.
-func keepDigest(work *Work, digest string) error {
+func keepDigest(work *orderspec.Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
 		return fault.Usagef("the files of the batch have changed").WithSteps(remedy.Fix("to send other files, submit a new batch"))
 	}

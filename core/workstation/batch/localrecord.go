@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // pendingRecord is the local record of one job while the plane's answers can change it.
@@ -29,7 +30,7 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 			Submitter:  cmp.Or(p.request.Submitter, plane.Login().Person()),
 			At:         now,
 			FirstOrder: job.FirstOrder,
-			Order:      OrderID(job.FirstOrder, p.request.Round),
+			Order:      orderspec.OrderID(job.FirstOrder, p.request.Round),
 			Filter:     job.Filter,
 			Work:       job.Work,
 		}}}

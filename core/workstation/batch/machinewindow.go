@@ -9,8 +9,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -76,7 +77,7 @@ func (c *Client) labelsOf(machine string) (map[string]string, error) {
 	return entry.Labels, err
 }
 
-// followsLabel reports whether a machine's order gets the window in naming.WindowLabel.
+// followsLabel reports whether a machine's order gets the window in standing.WindowLabel.
 func (j *Job) followsLabel(machine string) bool {
 	w := &j.Work
 	switch {
@@ -98,16 +99,16 @@ func (p *Plan) readWindowLabels() error {
 		if err != nil {
 			return err
 		}
-		if a.labelWindow, err = naming.Window(labels); err != nil {
+		if a.labelWindow, err = standing.Window(labels); err != nil {
 			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order, because the machine has an invalid %s", err).
-				WithSteps(remedy.Fix("", "label", a.Label(), naming.WindowLabel+"=WINDOW").WithPlaceholder())
+				WithSteps(remedy.Fix("", "label", a.Label(), standing.WindowLabel+"=WINDOW").WithPlaceholder())
 		}
 	}
 	return nil
 }
 
 // work returns the work of the addressee's job, with the window of this machine.
-func (a *Addressee) work() Work {
+func (a *Addressee) work() orderspec.Work {
 	work := a.job.Work
 	work.Window = cmp.Or(work.Window, a.labelWindow)
 	return work
@@ -127,7 +128,7 @@ func (p *Plan) checkWindows(now time.Time) {
 		}
 		expires := orderFor(a, p.request.Round, now).ExpiresAt.Time
 		a.Err = a.checkOpensBefore(expires, now, "give a later --expires")
-		if a.Err != nil || !a.job.carriesFiles() {
+		if a.Err != nil || !a.job.Work.CarriesFiles() {
 			continue
 		}
 		if _, builtIn := p.by.Depot.BuiltIn(); !builtIn {
@@ -157,6 +158,6 @@ func (p *Plan) noteLabelWindows() {
 		}
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
-		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", view.Names(names[words]), naming.WindowLabel, words)
+		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", view.Names(names[words]), standing.WindowLabel, words)
 	}
 }

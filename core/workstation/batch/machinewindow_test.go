@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -28,21 +29,21 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 	// An order with files in a bucket lasts six days, so from this time on it ends on Sunday at 02:00, as the window opens.
 	monday := time.Date(2027, 1, 4, 2, 0, 0, 0, time.UTC)
 	const month = 30 * 24 * time.Hour
-	files := []FileName{{"build"}}
+	files := []orderspec.FileName{orderspec.LastName("build")}
 	bucket := new(operator.Depot)
 	builtIn := &operator.Depot{Storage: depot.BuiltIn{}}
 	for name, test := range map[string]struct {
 		depot *operator.Depot
-		work  Work
+		work  orderspec.Work
 		now   time.Time
 		hint  string // empty if the machine gets its order
 	}{
-		"files in a bucket":   {bucket, Work{Files: files, Life: month}, monday, nearerToWindow},
-		"--fetch to a bucket": {bucket, Work{Fetch: []wire.Exact{"log"}, Life: month}, monday, nearerToWindow},
-		"a minute later":      {bucket, Work{Files: files, Life: month}, monday.Add(time.Minute), ""},
-		"no files":            {bucket, Work{Life: month}, monday, ""},
-		"the built-in depot":  {builtIn, Work{Files: files, Life: month}, monday, ""},
-		"an earlier expiry":   {bucket, Work{Files: files, Life: time.Hour}, monday, "a later --expires"},
+		"files in a bucket":   {bucket, orderspec.Work{Files: files, Life: month}, monday, nearerToWindow},
+		"--fetch to a bucket": {bucket, orderspec.Work{Fetch: []wire.Exact{"log"}, Life: month}, monday, nearerToWindow},
+		"a minute later":      {bucket, orderspec.Work{Files: files, Life: month}, monday.Add(time.Minute), ""},
+		"no files":            {bucket, orderspec.Work{Life: month}, monday, ""},
+		"the built-in depot":  {builtIn, orderspec.Work{Files: files, Life: month}, monday, ""},
+		"an earlier expiry":   {bucket, orderspec.Work{Files: files, Life: time.Hour}, monday, "a later --expires"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := &Addressee{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}

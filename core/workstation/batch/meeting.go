@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -32,7 +33,7 @@ type Invitation struct {
 // one result for each machine. It keeps no Submission, because a meeting cannot be retried.
 func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrder: id, Work: Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
+	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
 	addressees, err := plan.ableToMeet(ctx, job, machines)
 	if err != nil {

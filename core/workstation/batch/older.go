@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -19,7 +20,7 @@ import (
 type featureNeed struct {
 	feature string
 	flags   string // for the error
-	usedBy  func(*Work) bool
+	usedBy  func(*orderspec.Work) bool
 	// leavesOut means that the other machines get their orders although one agent is too old. Otherwise nothing is submitted.
 	leavesOut bool
 }
@@ -27,11 +28,11 @@ type featureNeed struct {
 // featureNeeds has a row for each such group of flags. The first row that a program fails gives its error.
 var featureNeeds = []featureNeed{
 	// One old agent must not hold up a release, with which it can catch up after its update.
-	{feature: wire.FeatureReleases, flags: "releases", leavesOut: true, usedBy: func(w *Work) bool { return w.Release != nil }},
-	{feature: wire.FeatureWindows, flags: "--window or fleet.window", leavesOut: true, usedBy: func(w *Work) bool { return !w.Window.IsZero() }},
-	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", leavesOut: true, usedBy: func(w *Work) bool { return w.Window.HasWeekdays() }},
-	{feature: wire.FeatureReleases, flags: "--each", usedBy: func(w *Work) bool { return w.Each != "" || w.GuardFiles }},
-	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *Work) bool { return w.Phases != nil }},
+	{feature: wire.FeatureReleases, flags: "releases", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return w.Release != nil }},
+	{feature: wire.FeatureWindows, flags: "--window or fleet.window", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
+	{feature: wire.FeatureReleases, flags: "--each", usedBy: func(w *orderspec.Work) bool { return w.Each != "" || w.GuardFiles }},
+	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *orderspec.Work) bool { return w.Phases != nil }},
 }
 
 // unmetNeed returns the first need of the order for a feature that a program lacks, or nil. The job can be nil.
@@ -118,7 +119,7 @@ func checkAgents(addressees []*Addressee) error {
 // needsNewAgent returns the flags for which an older agent has no equivalent, or "".
 func (j *Job) needsNewAgent() string {
 	switch {
-	case j.carriesFiles():
+	case j.Work.CarriesFiles():
 		return "--file or --fetch"
 	case j.Work.Repair:
 		return "--repair"

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -19,9 +20,9 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 	}
 	noBatches := agentLacks(wire.FeatureBatches)
 	noReleases := agentLacks(wire.FeatureReleases)
-	script := Work{Script: []byte("true"), InTurn: true}
-	phases := Work{Phases: new(wire.OrderPhases)}
-	release := Work{Release: &wire.ReleaseMark{Name: "till", Version: "v1"}}
+	script := orderspec.Work{Script: []byte("true"), InTurn: true}
+	phases := orderspec.Work{Phases: new(wire.OrderPhases)}
+	release := orderspec.Work{Release: &wire.ReleaseMark{Name: "till", Version: "v1"}}
 	for name, c := range map[string]struct {
 		job        Job
 		older      planeclient.Older
@@ -31,15 +32,15 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"new agent":                {job: Job{Work: script}, want: "script"},
 		"script":                   {job: Job{Work: script}, older: noBatches, want: "wrapped"},
 		"script at older plane":    {job: Job{Work: script}, olderPlane: true, want: "wrapped"},
-		"command":                  {job: Job{Work: Work{InTurn: true}}, older: noBatches, want: "command"},
+		"command":                  {job: Job{Work: orderspec.Work{InTurn: true}}, older: noBatches, want: "command"},
 		"script with input":        {job: Job{Work: script, Values: Values{Input: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
-		"files":                    {job: Job{Work: Work{Files: ChooseFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
-		"repair":                   {job: Job{Work: Work{Repair: true}}, older: noBatches, want: tooold.CodeAgent},
-		"window":                   {job: Job{Work: Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
+		"files":                    {job: Job{Work: orderspec.Work{Files: ChooseFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
+		"repair":                   {job: Job{Work: orderspec.Work{Repair: true}}, older: noBatches, want: tooold.CodeAgent},
+		"window":                   {job: Job{Work: orderspec.Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
 		"phases":                   {job: Job{Work: phases}, older: agentLacks(wire.FeaturePhases), want: tooold.CodeAgent},
 		"phases at older plane":    {job: Job{Work: phases}, older: planeLacks(wire.FeaturePhases), want: fault.CodeOf(tooold.Plane(""))},
-		"each":                     {job: Job{Work: Work{Each: "dir"}}, older: noReleases, want: tooold.CodeAgent},
-		"files of a limited key":   {job: Job{Work: Work{GuardFiles: true}}, older: noReleases, want: tooold.CodeAgent},
+		"each":                     {job: Job{Work: orderspec.Work{Each: "dir"}}, older: noReleases, want: tooold.CodeAgent},
+		"files of a limited key":   {job: Job{Work: orderspec.Work{GuardFiles: true}}, older: noReleases, want: tooold.CodeAgent},
 		"release":                  {job: Job{Work: release}, older: noReleases, want: "left out"},
 		"release at older plane":   {job: Job{Work: release}, older: planeLacks(wire.FeatureReleases), want: fault.CodeOf(tooold.Plane(""))},
 		"feature that is not used": {job: Job{Work: script}, older: noReleases, want: "script"},

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -37,7 +38,7 @@ type Request struct {
 // Job is one command for some machines.
 type Job struct {
 	FirstOrder string // see Submission
-	Work       Work
+	Work       orderspec.Work
 	Values     Values
 	Machines   []lookup.Machine
 	// Author is the fingerprint of the key that wrote the work. It can be empty if that key signs the orders.
@@ -158,7 +159,7 @@ func (c *Client) cleanUpFor(ctx context.Context, r Request) {
 	if err := c.Store.dirs.Sweep(time.Now()); err != nil {
 		c.Progress.Verbosef("cannot remove the saved commands of old orders: %v", err)
 	}
-	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.carriesFiles() }) {
+	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
 		c.TryToFree(ctx, "")
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -20,7 +21,7 @@ type RetryOptions struct {
 	// New adds the machines that match a selector of the batch now, and are not in it.
 	New    bool
 	Values Values // must be those of the batch
-	Window Window
+	Window orderspec.Window
 }
 
 // Retry is the next round of a batch.

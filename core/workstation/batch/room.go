@@ -43,12 +43,9 @@ func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 	return need, nil
 }
 
-// carriesFiles reports whether the job cannot run without a depot.
-func (j *Job) carriesFiles() bool { return len(j.Work.Files) > 0 || len(j.Work.Fetch) > 0 }
-
 // checkDepot returns an error if a job needs a depot, and the person has none.
 func (c *Client) checkDepot(jobs []Job) error {
-	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.carriesFiles() }) {
+	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
 		return nil
 	}
 	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithSteps(remedy.Look("", "help", "depot"))
@@ -61,7 +58,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	if c.Depot == nil || len(addressees) == 0 {
 		return nil
 	}
-	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.carriesFiles() })
+	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.Work.CarriesFiles() })
 	err := p.grantRoom(ctx, addressees, withFiles)
 	switch {
 	case ctx.Err() != nil:
@@ -155,7 +152,7 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 		switch {
 		case a.withoutPuts == nil:
 			able = append(able, a)
-		case a.job.carriesFiles():
+		case a.job.Work.CarriesFiles():
 			return nil, a.withoutPuts
 		default:
 			names = append(names, a.Label())
@@ -239,7 +236,7 @@ func latestExpiry(urlsEnd, now time.Time) time.Time {
 func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 	o := a.order
 	latest := latestExpiry(urlsEnd, time.Now())
-	if !a.job.carriesFiles() || !o.ExpiresAt.After(latest) {
+	if !a.job.Work.CarriesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}
 	if a.job.ExpiryChosen || !a.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {

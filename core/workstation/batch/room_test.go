@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -32,7 +33,7 @@ func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 		life            time.Duration
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
-		job := &Job{Work: Work{Files: ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
+		job := &Job{Work: orderspec.Work{Files: ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
 		a := &Addressee{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.life)}}}
 		err := a.expireBefore(end)
 		margin := end.Sub(a.order.ExpiresAt.Time)

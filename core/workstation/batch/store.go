@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -37,7 +38,7 @@ type LocalRecord struct {
 type storedRecord struct {
 	Submission
 	Work struct {
-		Work
+		orderspec.Work
 		Files []wire.Exact `json:"files,omitempty"`
 	} `json:"work"`
 }
@@ -48,7 +49,7 @@ func (r *LocalRecord) stored() storedRecord {
 	stored.Work.Files = r.Files.paths
 	if r.Files.Empty() {
 		for _, name := range r.Work.Files {
-			stored.Work.Files = append(stored.Work.Files, name.name)
+			stored.Work.Files = append(stored.Work.Files, wire.Exact(name.String()))
 		}
 	}
 	return stored

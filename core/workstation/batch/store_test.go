@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -23,7 +24,7 @@ func newStore(t *testing.T) *Store {
 }
 
 func submissionOf(batch, machine string, argv []wire.Exact) *LocalRecord {
-	return &LocalRecord{Submission: Submission{Batch: batch, Submitter: "dana", At: time.Now(), FirstOrder: batch, Order: batch, Machines: []string{machine}, Work: Work{Argv: argv}}}
+	return &LocalRecord{Submission: Submission{Batch: batch, Submitter: "dana", At: time.Now(), FirstOrder: batch, Order: batch, Machines: []string{machine}, Work: orderspec.Work{Argv: argv}}}
 }
 
 func commandOf(store *Store, machine, id string) []wire.Exact {
@@ -83,7 +84,7 @@ func TestOnlyOwnChoiceOfFilesIsReadAgain(t *testing.T) { // R52
 }
 
 func TestRecordStoresOnlyPathsThatThisComputerChose(t *testing.T) { // R52
-	var foreign Work
+	var foreign orderspec.Work
 	if err := json.Unmarshal([]byte(`{"files":["/home/dana/.ssh/key","/"],"files_sha256":"9f"}`), &foreign); err != nil {
 		t.Fatal(err)
 	}

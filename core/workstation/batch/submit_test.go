@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -118,7 +119,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
-	work := Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Life: time.Hour}
+	work := orderspec.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Life: time.Hour}
 	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrder: "b", Work: work, Machines: b.machines}}})
 	if err != nil {
 		t.Fatal(err)
@@ -230,9 +231,9 @@ func TestLongIDsStayValidAndDifferent(t *testing.T) {
 	long := strings.Repeat("x", 63)
 	seen := map[string]bool{}
 	for _, batch := range []string{"nightly", long + "a", long + "b"} {
-		for _, first := range []string{batch, FirstOrderID(batch, "dana"), FirstOrderID(batch, "mo")} {
+		for _, first := range []string{batch, orderspec.FirstOrderID(batch, "dana"), orderspec.FirstOrderID(batch, "mo")} {
 			for _, round := range []int{0, 1, 1000} {
-				id := OrderID(first, round)
+				id := orderspec.OrderID(first, round)
 				if !wire.IsOrderID(id) || seen[id] {
 					t.Errorf("%q is invalid or taken", id)
 				}

@@ -2,72 +2,25 @@ package batch
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
-
-// FirstOrderID returns the ID of the first orders of a batch whose ID a person chose. It differs from person to person, so
-// that two batches with the same ID can reach the same machine.
-func FirstOrderID(batch, person string) string {
-	sum := sha256.Sum256([]byte(person))
-	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
-}
-
-// OrderID returns the ID of the orders of one round.
-func OrderID(first string, round int) string {
-	if round == 0 {
-		return first
-	}
-	return withSuffix(first, fmt.Sprintf(".r%d", round))
-}
-
-// withSuffix returns a valid order ID that ends in the suffix. If the result would be too long, a digest replaces the
-// end of id, so that different IDs stay different.
-func withSuffix(id, suffix string) string {
-	if wire.IsOrderID(id + suffix) {
-		return id + suffix
-	}
-	sum := sha256.Sum256([]byte(id))
-	return fmt.Sprintf("%.32s-%x%s", id, sum[:4], suffix)
-}
 
 // orderFor returns the order for one machine, in a form that its agent understands.
 func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 	work := a.work()
-	o := &wire.Order{
-		Schema:     wire.SchemaOrderText,
-		ID:         OrderID(a.job.FirstOrder, round),
-		Machine:    a.ID,
-		Audience:   a.address.Audience,
-		Recipient:  a.address.Recipient,
-		Argv:       work.Argv,
-		Env:        a.job.Values.Env,
-		Input:      a.job.Values.Input,
-		Workspace:  work.Workspace,
-		Dir:        work.Dir,
-		TimeoutS:   work.TimeoutS,
-		Replaces:   work.Replaces,
-		Alone:      work.Alone,
-		Script:     work.Script,
-		InTurn:     work.InTurn && !a.older, // the plane alone keeps the sequence for an older agent
-		Repair:     work.Repair,
-		Phases:     work.Phases,
-		Window:     work.Window,
-		Release:    work.Release,
-		GuardFiles: work.GuardFiles,
-		Each:       a.each,
-		SignedAt:   wire.HashedTime{Time: now},
-		NotBefore:  wire.HashedTime{Time: work.NotBefore.UTC().Truncate(time.Millisecond)},
-		ExpiresAt:  wire.HashedTime{Time: now.Add(work.Life)},
-	}
-	if !work.Until.IsZero() {
-		o.ExpiresAt.Time = work.Until.UTC().Truncate(time.Millisecond)
-	}
+	o := work.Order(a.job.Values.Env, a.job.Values.Input, now)
+	o.ID = orderspec.OrderID(a.job.FirstOrder, round)
+	o.Machine = a.ID
+	o.Audience = a.address.Audience
+	o.Recipient = a.address.Recipient
+	o.InTurn = work.InTurn && !a.older // the plane alone keeps the sequence for an older agent
+	o.Each = a.each
 	if a.older && len(o.Script) > 0 {
 		o.Argv = WrappedScript(work.Script, work.Argv)
 		o.Input = work.Script
@@ -76,18 +29,10 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 	return o
 }
 
-// Sample returns an order that has the parts of a job by which the limits of a key judge it. It is for no machine.
+// Sample is orderspec.Work.Sample with the job's values.
 func (j *Job) Sample(now time.Time) *wire.Order {
-	o := orderFor(&Addressee{job: j}, 0, now)
-	if j.Work.Each != "" {
-		o.Each = &wire.OrderEach{Name: j.Work.Each}
-	}
-	if j.carriesFiles() {
-		o.Depot = &wire.OrderDepot{Fetch: j.Work.Fetch}
-	}
-	if len(j.Work.Files) > 0 {
-		o.Depot.Files = &wire.OrderFiles{SHA256: j.Work.FilesSHA256}
-	}
+	o := j.Work.Sample(j.Values.Env, j.Values.Input, now)
+	o.ID = j.FirstOrder
 	return o
 }
 

@@ -2,9 +2,7 @@ package batch
 
 import (
 	"bytes"
-	"crypto/pbkdf2"
 	"crypto/rand"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // Values are the parts of an order that may be secrets. fleet never stores them.
@@ -31,8 +30,8 @@ func (v Values) addDigests(s *Submission) {
 	}
 	s.Salt = []byte(rand.Text())
 	s.Variables = slices.Sorted(maps.Keys(v.Env))
-	s.VariablesDigest = SlowDigest(s.Salt, v.variables())
-	s.InputDigest = SlowDigest(s.Salt, v.Input)
+	s.VariablesDigest = orderspec.SlowDigest(s.Salt, v.variables())
+	s.InputDigest = orderspec.SlowDigest(s.Salt, v.Input)
 }
 
 // Match returns a usage error unless these are the values of the recorded submission.
@@ -54,7 +53,7 @@ func (v Values) Match(s *Submission) error {
 		problems = append(problems, "--env or --env-file must set "+strings.Join(missing, ", "))
 	case len(added) > 0:
 		problems = append(problems, "the batch did not set "+strings.Join(added, ", "))
-	case !bytes.Equal(SlowDigest(s.Salt, v.variables()), s.VariablesDigest):
+	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.variables()), s.VariablesDigest):
 		problems = append(problems, "the values of the variables differ")
 	}
 	switch {
@@ -62,7 +61,7 @@ func (v Values) Match(s *Submission) error {
 		problems = append(problems, "-i must pass the same standard input")
 	case len(v.Input) > 0 && len(s.InputDigest) == 0:
 		problems = append(problems, "the batch had no standard input")
-	case !bytes.Equal(SlowDigest(s.Salt, v.Input), s.InputDigest):
+	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.Input), s.InputDigest):
 		problems = append(problems, "standard input differs")
 	}
 	if len(problems) == 0 {
@@ -78,20 +77,4 @@ func (v Values) variables() (text []byte) {
 		text = fmt.Appendf(text, "%s=%s\x00", name, v.Env[name])
 	}
 	return text
-}
-
-// digestRounds makes it slow to guess a short password from its digest, and costs a submission some milliseconds.
-const digestRounds = 100_000
-
-// SlowDigest returns a salted digest, or nil for an empty value.
-func SlowDigest(salt, value []byte) []byte {
-	if len(value) == 0 {
-		return nil
-	}
-	sum := sha256.Sum256(value) // HMAC pads a short key with zero bytes, so two different values could be the same key
-	key, err := pbkdf2.Key(sha256.New, string(sum[:]), salt, digestRounds, sha256.Size)
-	if err != nil {
-		panic(err) // cannot happen: the lengths are valid
-	}
-	return key
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // words is a part of a command line.
@@ -57,7 +58,7 @@ func optionWords(s *Submission) []string {
 	w.addIf(work.Alone, "--alone")
 	w.addIf(work.Repair, "--repair")
 	if phases := work.Phases; phases != nil {
-		for _, script := range scriptsOf(Work{Phases: phases}) {
+		for _, script := range scriptsOf(orderspec.Work{Phases: phases}) {
 			w.addExact("--"+script.Phase, script.Name)
 		}
 		w.addSeconds("--within", phases.WithinS)
@@ -67,7 +68,7 @@ func optionWords(s *Submission) []string {
 	w.addIf(!work.Window.IsZero(), "--window", work.Window.String())
 	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
 	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
-	w.addIf(work.Until.IsZero() && work.Life != UsualExpiry, "--expires", work.Life.Round(time.Second).String())
+	w.addIf(work.Until.IsZero() && work.Life != orderspec.UsualExpiry, "--expires", work.Life.Round(time.Second).String())
 	return w
 }
 
@@ -94,7 +95,7 @@ func selectorWords(f *wire.MachineFilter) []string {
 }
 
 // scriptsOf returns wire.BatchRecord.Scripts.
-func scriptsOf(work Work) (scripts []wire.RecordedScript) {
+func scriptsOf(work orderspec.Work) (scripts []wire.RecordedScript) {
 	add := func(phase string, s *wire.OrderScript) {
 		if s != nil {
 			scripts = append(scripts, wire.RecordedScript{Phase: phase, Name: s.Name, Text: wire.Exact(s.Content)})

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -36,7 +35,7 @@ func (s *Selection) listedLocally(c *command.Call, outage *fault.Error) ([]looku
 	for _, l := range links {
 		known[l.Machine] = lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
 	}
-	names := planeclient.NewNameSet(s.words.Patterns)
+	names := nameset.NewSet(s.words.Patterns)
 	var machines []lookup.Machine
 	var unlabeled []string
 	for id, m := range known {

@@ -298,7 +298,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *command.Call, mach
 			c.Notef("warning: --except %s leaves out no machine", command.Quote(word))
 		}
 	}
-	set := planeclient.NewNameSet(except)
+	set := nameset.NewSet(except)
 	return slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) }), nil
 }
 

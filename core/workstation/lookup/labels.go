@@ -2,7 +2,6 @@ package lookup
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -17,45 +16,16 @@ import (
 
 // MatchLabels returns the function that applies a label selector.
 func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
-	s, err := parseLabelSelector(selector)
-	return s.match, err
-}
-
-// labelSelector is a parsed selector.
-type labelSelector struct {
-	terms wire.Selector
-	sets  []wire.LabelSet
-}
-
-func parseLabelSelector(selector string) (s labelSelector, err error) {
-	plain, sets, err := wire.SplitSelector(selector)
-	if err != nil {
-		return s, err
-	}
-	terms, err := wire.ParseSelector(plain)
-	return labelSelector{terms, sets}, err
-}
-
-func (s labelSelector) match(labels map[string]string) bool {
-	return s.terms.Match(labels) && !slices.ContainsFunc(s.sets, func(set wire.LabelSet) bool { return !set.Match(labels) })
-}
-
-func (s labelSelector) keys() (keys []string) {
-	for _, term := range s.terms {
-		keys = append(keys, term.Key)
-	}
-	for _, set := range s.sets {
-		keys = append(keys, set.Key)
-	}
-	return keys
+	s, err := wire.ParseLabelSelector(selector)
+	return s.Match, err
 }
 
 // dispute returns an error if a machine has signed labels, and the plane contradicts one that the selector uses.
-func (s labelSelector) dispute(m wire.Machine, signed map[string]string) error {
+func dispute(s wire.LabelSelector, m wire.Machine, signed map[string]string) error {
 	if len(signed) == 0 {
 		return nil
 	}
-	for _, key := range s.keys() {
+	for _, key := range s.Keys() {
 		atPlane, inEntry := labelWord(m.Labels, key), labelWord(signed, key)
 		if atPlane != inEntry {
 			return fault.New(fault.Refused, "label_disputed", "left out: the plane has %s, but the team's entry has %s", printable.Line(atPlane), inEntry).
@@ -83,7 +53,7 @@ func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.C
 		list, err = client.NamesAndIDs(ctx, f)
 		return list, nil, err
 	}
-	selector, err := parseLabelSelector(f.Selector)
+	selector, err := wire.ParseLabelSelector(f.Selector)
 	if err != nil {
 		return nil, nil, fault.Usagef("%w", err)
 	}
@@ -91,7 +61,7 @@ func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.C
 	leftOut = map[string]error{}
 	_, err = client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		own := signed[m.ID]
-		if !selector.match(m.Labels) && (own == nil || !selector.match(own)) {
+		if !selector.Match(m.Labels) && (own == nil || !selector.Match(own)) {
 			return nil
 		}
 		if len(list) == maxChecked {
@@ -99,7 +69,7 @@ func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.C
 		}
 		place := wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // they must not keep the whole row in memory
 		list = append(list, place)
-		if err := selector.dispute(m, own); err != nil {
+		if err := dispute(selector, m, own); err != nil {
 			leftOut[place.ID] = err
 		}
 		return nil
@@ -117,12 +87,12 @@ func LeaveOutUnmatched(p *operator.Plane, text string, machines []*Machine) erro
 	if err != nil || len(signed) == 0 {
 		return err
 	}
-	selector, err := parseLabelSelector(text)
+	selector, err := wire.ParseLabelSelector(text)
 	if err != nil {
 		return err
 	}
 	for _, m := range machines {
-		if own := signed[m.ID]; own != nil && !selector.match(own) {
+		if own := signed[m.ID]; own != nil && !selector.Match(own) {
 			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the labels in the team's entry do not match %s", printable.Shell(text))
 		}
 	}

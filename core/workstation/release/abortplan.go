@@ -5,12 +5,12 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // planAbort plans a rollback for which canAbort is true.
-func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (*Plan, error) {
+func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window) (*Plan, error) {
 	planned := r.toRollBack(rollback)
 	orders, err := b.planReturnOf(ctx, r, rollback, window, planned)
 	if err != nil {
@@ -50,7 +50,7 @@ func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, win
 }
 
 // planAbortAndReturn ends the bad version as planAbort does, but spares no machine.
-func (b *Book) planAbortAndReturn(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (*Plan, error) {
+func (b *Book) planAbortAndReturn(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window) (*Plan, error) {
 	plan, err := b.planReturn(ctx, r, rollback, window, 0)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (b *Book) planAbortAndReturn(ctx context.Context, r *Release, rollback Roll
 }
 
 // planReturnOf is planReturn for some of the rollback's machines.
-func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, window batch.Window, machines []*machine) (*Plan, error) {
+func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window, machines []*machine) (*Plan, error) {
 	if len(machines) == 0 {
 		return emptyPlan(rollback.To.Mark()), nil
 	}

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -126,7 +127,7 @@ type replacement struct {
 
 // storeNewEntries adds such a revision. A dry run stores nothing.
 func (b *Book) storeNewEntries(ctx context.Context, r *Release, v *Revision, content replacement) error {
-	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: content.machines}
+	work := &body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: content.machines}
 	revision, err := b.sender.newVersion(ctx, r, v.Version, work)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // Rollback is an earlier version, and the machines that return to it.
@@ -234,7 +234,7 @@ func (r *Release) before(from *Revision, machines []*machine) (*Revision, error)
 }
 
 // PlanBack plans a result of ChooseRollback. A typed window counts only for the first orders.
-func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (plan *Plan, err error) {
+func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window) (plan *Plan, err error) {
 	if err := b.shelf.requireFull(r, "fleet release back"); err != nil {
 		return nil, err
 	}
@@ -260,7 +260,7 @@ func (b *Book) PlanBack(ctx context.Context, r *Release, rollback Rollback, wind
 }
 
 // planReturn plans to publish the earlier version under a new number. See memberFields for "aborts".
-func (b *Book) planReturn(ctx context.Context, r *Release, rollback Rollback, window batch.Window, aborts int64) (*Plan, error) {
+func (b *Book) planReturn(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window, aborts int64) (*Plan, error) {
 	previous := rollback.To
 	work := *previous.body
 	work.Machines = rollback.For

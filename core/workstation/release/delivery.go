@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // orderLife is how long the orders of a release wait without --expires. A bucket shortens that for orders with files.
@@ -64,7 +65,7 @@ func newRound(v *Revision, machines []*machine, live *wire.Batch, now time.Time)
 // newNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
 // only if the mark removes the release, or if the plane has lied about the machine's version.
 func newNotice(mark wire.ReleaseMark, author, command string, machines []*machine, now time.Time) *delivery {
-	v := &Revision{signer: author, body: &body{Work: batch.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
+	v := &Revision{signer: author, body: &body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.header = header{Release: mark.Name, Number: mark.Number}
 	v.Version = mark.Version
 	d := newCatchUp(v, machines, now)

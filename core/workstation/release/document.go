@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // shelfPrefix begins the names of all objects.
@@ -96,7 +97,7 @@ type versionDoc struct {
 	// Files is the number in the names of the version's files, or 0.
 	Files int64 `json:"files,omitempty"`
 	setID
-	// Digest tells whether the same version is given again. It is a batch.SlowDigest, because the body may hold secrets.
+	// Digest tells whether the same version is given again. It is a orderspec.SlowDigest, because the body may hold secrets.
 	Digest []byte `json:"digest"`
 	Body   []byte `json:"body"`
 	// DigestWithoutWindow is set if the version has a window, so that it can get another window for other machines.
@@ -119,7 +120,7 @@ type versionDoc struct {
 	Rings bool `json:"rings,omitempty"`
 	// Previous is the number of the revision before this one, or 0.
 	Previous int64 `json:"previous,omitempty"`
-	// Scope is a batch.SlowDigest of the selection, which Digest then leaves out. It shows a job which versions have the same ring.
+	// Scope is a orderspec.SlowDigest of the selection, which Digest then leaves out. It shows a job which versions have the same ring.
 	Scope []byte `json:"scope,omitempty"`
 	// Replaces has the numbers of the revisions to which frozen machines can return from this hotfix. It only keeps their files.
 	Replaces []int64 `json:"replaces,omitempty"`
@@ -163,7 +164,7 @@ type setID struct {
 
 // body is the sealed part of a version.
 type body struct {
-	Work     batch.Work            `json:"work"`
+	Work     orderspec.Work        `json:"work"`
 	Env      map[string]wire.Exact `json:"env,omitempty"`
 	Input    []byte                `json:"input,omitempty"`
 	Pacing   wire.Pacing           `json:"pacing"`

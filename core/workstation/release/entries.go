@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -147,10 +148,10 @@ func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed ma
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if !batch.IsEntryName(name) || batch.IsStray(name) && s.release.machineNamed(name) == nil {
+		if !orderspec.IsEntryName(name) || batch.IsStray(name) && s.release.machineNamed(name) == nil {
 			continue
 		}
-		if batch.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
+		if orderspec.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
 			if err := s.release.requireRings("the entry " + name); err != nil {
 				return nil, err
 			}
@@ -228,7 +229,7 @@ func (s *eachSet) isSealedFor(to batch.EachReceiver, name string) bool {
 // choose returns the name of a machine's entry. The entries must have been read.
 func (s *eachSet) choose(machine string, labels map[string]string) (string, error) {
 	exists := func(name string) bool { return s.entries[name].Archive != nil }
-	name, err := batch.ChooseEntry(machine, labels, exists)
+	name, err := orderspec.ChooseEntry(machine, labels, exists)
 	if err == nil && !exists(name) {
 		return "", s.errNoEntry(machine)
 	}
@@ -237,7 +238,7 @@ func (s *eachSet) choose(machine string, labels map[string]string) (string, erro
 
 // storedCopy returns a machine's entry for a command that cannot or must not seal a new copy.
 func (s *eachSet) storedCopy(to batch.EachReceiver) (*wire.OrderEach, error) {
-	name, err := batch.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.isSealedFor(to, name) })
+	name, err := orderspec.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.isSealedFor(to, name) })
 	if err != nil {
 		return nil, err
 	}
@@ -251,12 +252,12 @@ func (s *eachSet) storedCopy(to batch.EachReceiver) (*wire.OrderEach, error) {
 }
 
 func (s *eachSet) errNoEntry(name string) error {
-	nearMiss := batch.NearMiss(name, slices.Sorted(maps.Keys(s.entries)))
+	nearMiss := orderspec.NearMiss(name, slices.Sorted(maps.Keys(s.entries)))
 	step := remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder()
 	if s.Entries > s.release.head() { // this command publishes the set, so a sync may find no version
 		step = remedy.Fix("add a file with the machine's name to the directory of --each, and publish again")
 	}
-	return fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).WithSteps(step)
+	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).WithSteps(step)
 }
 
 // copyForAdmission returns the copy that a member sealed before the machine joined. A job cannot seal a new copy.
@@ -265,10 +266,10 @@ func (s *eachSet) copyForAdmission(tag string) (*wire.OrderEach, error) {
 		return each, nil
 	}
 	if s.copies[tag] != nil && s.recent[tag] == nil {
-		return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entry of %s was sealed for the machine's admission more than %d days ago",
+		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because the entry of %s was sealed for the machine's admission more than %d days ago",
 			s.release.Name, oneTimeFor/(24*time.Hour)).WithSteps(remedy.Fix("a full member seals it for the machine itself with", "release", "sync"))
 	}
-	return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
+	return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
 		WithSteps(remedy.Fix("a full member does that with", "release", "sync"))
 }
 

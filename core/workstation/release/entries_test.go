@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -63,7 +64,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		t.Helper()
 		each, err := newEachSet(s, r, set, now).source(t.Context())(kiosk)
 		if f := fault.Of(err); f != nil {
-			if f.Code != batch.CodeNoEntry || !strings.Contains(f.Msg, want) || !strings.HasSuffix(f.Hint, ": fleet release sync") {
+			if f.Code != orderspec.CodeNoEntry || !strings.Contains(f.Msg, want) || !strings.HasSuffix(f.Hint, ": fleet release sync") {
 				t.Errorf("after %v: want %q, got %s: %s; %s", now.Sub(sealedAt), want, f.Code, f.Msg, f.Hint)
 			}
 		} else if each.Digest != want {

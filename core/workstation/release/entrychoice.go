@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // setsFor returns the revisions whose sets can supply a machine's entry for a version, the latest set first. The first set
@@ -106,7 +106,7 @@ func (s *sender) findEntry(r *Release, v *Revision, m *machine, take takeEntry) 
 		switch r.decideSetUse(revision, v, m) {
 		case skipSet:
 		case skipOutOfReach:
-			missing = fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
+			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
 				WithSteps(remedy.Fix("to give it an entry", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder())
 		case supersedeSet:
 			number = max(number, revision.Entries)
@@ -120,7 +120,7 @@ func (s *sender) findEntry(r *Release, v *Revision, m *machine, take takeEntry) 
 			if err == nil && revision.NewEntries {
 				err = s.preferOwnEntry(r, v, m, sources[i:], take)
 			}
-			if fault.CodeOf(err) != batch.CodeNoEntry {
+			if fault.CodeOf(err) != orderspec.CodeNoEntry {
 				return max(number, revision.Entries), err
 			}
 			missing = cmp.Or(missing, err)
@@ -145,7 +145,7 @@ func (s *sender) preferLaterEntry(r *Release, v *Revision, m *machine, sources [
 		if !isLater || r.decideSetUse(source, v, m) != readSet {
 			continue
 		}
-		if err := take(s.entriesOf(r, source), m.labelsOrNone()); fault.CodeOf(err) != batch.CodeNoEntry {
+		if err := take(s.entriesOf(r, source), m.labelsOrNone()); fault.CodeOf(err) != orderspec.CodeNoEntry {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (s *sender) preferOwnEntry(r *Release, v *Revision, m *machine, sources []*
 	for _, source := range sources {
 		if r.decideSetUse(source, v, m) == readSet {
 			err := take(s.entriesOf(r, source), nil)
-			if code := fault.CodeOf(err); code != batch.CodeNoEntry && code != batch.CodeWithheld {
+			if code := fault.CodeOf(err); code != orderspec.CodeNoEntry && code != orderspec.CodeWithheld {
 				return err
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // entriesFrom stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
@@ -47,20 +47,20 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		"a name without a machine":            {history: first + ";v1 good ring=beta entries", installs: 1, unknown: true, want: "2 as 2"},
 		"not that of another ring":            {history: piloted, installs: 1, want: "1 as 1"},
 		"a rollback keeps the later secret":   {history: piloted, installs: 1, has: 2, want: "2 as 2"},
-		"a new --each has no fallback":        {history: piloted, installs: 2, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"a new --each has no fallback":        {history: piloted, installs: 2, lacking: []int64{2}, want: orderspec.CodeNoEntry},
 		"a promotion prefers its own":         {history: promoted, installs: 3, want: "2 as 2"},
 		"a promotion falls back":              {history: promoted, installs: 3, lacking: []int64{2}, want: "1 as 1"},
 		"a replacement outranks a promotion":  {history: moved, installs: 4, want: "3 as 3"},
 		"a copy for a move does not":          {history: moved, installs: 4, copiedFrom: 1, want: "2 as 3"},
 		"unless the later set lacks it":       {history: moved, installs: 4, copiedFrom: 1, lacking: []int64{2}, want: "3 as 3"},
 		"the copy serves until the promotion": {history: moved, installs: 1, copiedFrom: 1, want: "3 as 3"},
-		"not to a failed version":             {history: strings.Replace(promoted, "good", "failed", 1), installs: 3, lacking: []int64{2}, want: batch.CodeNoEntry},
-		"not to a version without entries":    {history: strings.Replace(promoted, " each", "", 1), installs: 3, lacking: []int64{2}, want: batch.CodeNoEntry},
-		"not to a pruned set":                 {history: promoted, installs: 3, signers: by{1: "-"}, lacking: []int64{2}, want: batch.CodeNoEntry},
-		"not to a former member's set":        {history: promoted, installs: 3, signers: by{1: "gone"}, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"not to a failed version":             {history: strings.Replace(promoted, "good", "failed", 1), installs: 3, lacking: []int64{2}, want: orderspec.CodeNoEntry},
+		"not to a version without entries":    {history: strings.Replace(promoted, " each", "", 1), installs: 3, lacking: []int64{2}, want: orderspec.CodeNoEntry},
+		"not to a pruned set":                 {history: promoted, installs: 3, signers: by{1: "-"}, lacking: []int64{2}, want: orderspec.CodeNoEntry},
+		"not to a former member's set":        {history: promoted, installs: 3, signers: by{1: "gone"}, lacking: []int64{2}, want: orderspec.CodeNoEntry},
 		"a set that is not stored yet":        {history: first, installs: 1, signers: by{1: "-"}, want: "1 as 1"},
 		"a job's set":                         {history: first, installs: 1, signers: by{1: "uploader"}, want: "1 as 1"},
-		"a job for other machines":            {history: first, installs: 1, signers: by{1: "local"}, want: batch.CodeNoEntry},
+		"a job for other machines":            {history: first, installs: 1, signers: by{1: "local"}, want: orderspec.CodeNoEntry},
 		"a removed job blocks no rollback":    {history: piloted, installs: 1, has: 2, signers: by{2: "gone-uploader"}, want: "1 as 2"},
 		"a former member's later set is held": {history: piloted, installs: 1, has: 2, signers: by{2: "gone"}, want: CodeHeld},
 	} {

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // An entry with the name KEY=VALUE is for the machines with that signed label. A machine's copy is stored under the label too,
@@ -45,7 +46,7 @@ func (b *Book) selectForEntries(r *Release, names []string, entries map[string]e
 	all := r.candidates()
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		switch {
-		case !batch.IsLabelEntry(name):
+		case !orderspec.IsLabelEntry(name):
 		case slices.ContainsFunc(others, func(m *machine) bool { return m.hasLabel(name) && all.assign(m).latest != nil }):
 			b.client.Progress.Notef("fleet: other and new machines with %s keep its earlier entry; for all of them, use --again %[1]s", name)
 		default:
@@ -106,7 +107,7 @@ func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machi
 		}
 		entry, err := s.sender.entryOf(ctx, r, v, m.Name)
 		switch {
-		case err != nil && fault.CodeOf(err) != batch.CodeEntryAmbiguous:
+		case err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous:
 			return err
 		case entry.name != "":
 			byOrigin[entry.origin] = byOrigin[entry.origin].withCopy(m.Name, entry)
@@ -156,7 +157,7 @@ func (s *sender) lostLabelOf(ctx context.Context, r *Release, v *Revision, m *ma
 		}
 		_, isCurrent := set.entries[m.Name]
 		for name := range set.entries {
-			isSealed := batch.IsLabelEntry(name) && set.isSealedFor(to, name)
+			isSealed := orderspec.IsLabelEntry(name) && set.isSealedFor(to, name)
 			if isSealed && !m.hasLabel(name) {
 				return name, nil
 			}

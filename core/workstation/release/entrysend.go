@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -67,7 +68,7 @@ func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name stri
 		}
 		return err
 	})
-	if fault.CodeOf(err) == batch.CodeNoEntry {
+	if fault.CodeOf(err) == orderspec.CodeNoEntry {
 		return namedEntry{}, nil
 	}
 	return entry, err
@@ -97,7 +98,7 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir ba
 		sync := []string{"release", "sync", r.Name, "--each", string(dir)}
 		again := slices.Clone(sync)
 		selection := nameset.Fold(changed)
-		if i := slices.IndexFunc(changed, batch.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
+		if i := slices.IndexFunc(changed, orderspec.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
 			selection = changed[i : i+1]
 		}
 		for _, names := range selection {
@@ -160,7 +161,7 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		if err != nil {
 			continue
 		}
-		if _, err := source(to); err != nil && !slices.Contains([]string{batch.CodeNoEntry, batch.CodeEntryAmbiguous, batch.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
+		if _, err := source(to); err != nil && !slices.Contains([]string{orderspec.CodeNoEntry, orderspec.CodeEntryAmbiguous, orderspec.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
 			return err
 		}
 	}

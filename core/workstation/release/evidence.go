@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // results has verified results, at most one for each machine.
@@ -62,7 +62,7 @@ func (v *Revision) maxFailed() int {
 // provingOrders returns the IDs of the orders whose results count in this round of a version's batch. A retry normally
 // starts the proof again. The first round still counts if nothing could have ended it.
 func (v *Revision) provingOrders(round int) []string {
-	ids := []string{batch.OrderID(v.batchID(), round)}
+	ids := []string{orderspec.OrderID(v.batchID(), round)}
 	canFail := v.Canary > 0 || v.maxFailed() > 0
 	if !canFail && !v.verdict.saysEnded() {
 		ids = append(ids, v.batchID())

@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -18,7 +17,7 @@ import (
 // dropFrozen, and stateOf takes the machine's present version as its target, so that a sync only repairs that version.
 
 func (m *machine) isFrozen(release string) bool {
-	return naming.Freezes(m.Labels, release) && m.has(release).Version != ""
+	return standing.Freezes(m.Labels, release) && m.has(release).Version != ""
 }
 
 // names reports whether a selection has the machine's name or ID. A pattern does not name a machine.
@@ -66,7 +65,7 @@ func errAllFrozen(v *Revision, machines []*machine) error {
 	return fault.New(fault.Refused, "frozen", "%s is not published, because all its machines are frozen: %s", v.Mark(), view.Names(labelsOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, name the machines"),
-			remedy.Fix("to end the freeze", slices.Concat([]string{"label"}, nameset.Fold(labelsOf(machines)), []string{naming.FreezeLabel + "-"})...),
+			remedy.Fix("to end the freeze", slices.Concat([]string{"label"}, nameset.Fold(labelsOf(machines)), []string{standing.FreezeLabel + "-"})...),
 		)
 }
 

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -81,7 +81,7 @@ func fillDirectory(dir string, fill func(scratch string) error) error {
 }
 
 // writeScripts names each script for its flag, because the author chooses the scripts' own names.
-func writeScripts(work batch.Work, dir string) error {
+func writeScripts(work orderspec.Work, dir string) error {
 	texts := map[string][]byte{"command": []byte(quoteCommand(work) + "\n"), "script": work.Script}
 	if p := work.Phases; p != nil && p.Verify != nil {
 		texts["verify"] = p.Verify.Content
@@ -126,10 +126,10 @@ func (b *Book) writeEntries(ctx context.Context, r *Release, v *Revision, dir st
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		entry, err := b.sender.entryOf(ctx, r, v, name)
-		if err == nil && entry.name == name && batch.IsEntryName(name) {
+		if err == nil && entry.name == name && orderspec.IsEntryName(name) {
 			err = unpackEntry(entry.archive, dir, filepath.Join(dir, "each", name))
 		}
-		if err != nil && fault.CodeOf(err) != batch.CodeEntryAmbiguous {
+		if err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
 			return fmt.Errorf("cannot write the entry of %s: %w", printable.Line(name), err)
 		}
 	}

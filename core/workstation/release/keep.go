@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -75,14 +75,14 @@ func (b *Book) requireAdmin(r *Release) error {
 	return err
 }
 
-func describeWork(w batch.Work) string {
+func describeWork(w orderspec.Work) string {
 	if len(w.Script) > 0 {
 		return fmt.Sprintf("the script %s (SHA-256 %.16s…)", printable.Line(string(w.Argv[0])), wire.ScriptDigest(w.Script))
 	}
 	return printable.Line(quoteCommand(w))
 }
 
-func quoteCommand(w batch.Work) string {
+func quoteCommand(w orderspec.Work) string {
 	words := make([]string, len(w.Argv))
 	for i, word := range w.Argv {
 		words[i] = string(word)

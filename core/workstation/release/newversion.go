@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -56,7 +57,7 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 // scopeOf returns versionDoc.Scope.
 func (s *shelf) scopeOf(r *Release, machines Selection) []byte {
 	text, _ := json.Marshal(machines) // cannot fail
-	return batch.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.team.Chain.Identity, r.Name), text)
+	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.team.Chain.Identity, r.Name), text)
 }
 
 // planRevision returns the plan that stores a new revision and submits its batch.

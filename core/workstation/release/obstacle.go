@@ -5,7 +5,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // CodeUnjoined is the code of the obstacle of a machine that gets its entry only after it has joined.
@@ -45,7 +45,7 @@ func (b *Book) obstacle(ctx context.Context, r *Release, m machineState) error {
 		return err
 	}
 	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
-		return fault.New(fault.Refused, batch.CodeWithheld, "nobody has confirmed %s", m.label())
+		return fault.New(fault.Refused, orderspec.CodeWithheld, "nobody has confirmed %s", m.label())
 	}
 	if m.target.Entries == 0 {
 		return nil
@@ -55,7 +55,7 @@ func (b *Book) obstacle(ctx context.Context, r *Release, m machineState) error {
 	}
 	entry, err := b.sender.entryOf(ctx, r, m.target, m.Name)
 	if err == nil && entry.archive == nil {
-		return fault.New(fault.NotFound, batch.CodeNoEntry, "%s has no files of --each for %s", r.Name, m.label())
+		return fault.New(fault.NotFound, orderspec.CodeNoEntry, "%s has no files of --each for %s", r.Name, m.label())
 	}
 	return err
 }

@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // ofPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
 func (w body) ofPromotion() body {
-	return body{Machines: w.Machines, Pacing: w.Pacing, Patch: w.Patch, Work: batch.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
+	return body{Machines: w.Machines, Pacing: w.Pacing, Patch: w.Patch, Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
 // setPromotion is setBody for a promotion. The work comes from the promoted version, so it stays within the limits of that
@@ -202,7 +202,7 @@ func (r *Release) checkPromotable(v *Revision) error {
 type PromoteOptions struct {
 	// Pacing gets the number of machines, and whether the version has --verify, --undo or --reboot.
 	Pacing   func(machines int, phased bool) wire.Pacing
-	Window   *batch.Window
+	Window   *orderspec.Window
 	WithEach bool
 }
 

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -260,7 +261,7 @@ func (r *Release) inheritEntries(v *Revision) error {
 		}), before)
 	}
 	v.setID, v.body.Work.Each = before.setID, before.EachName
-	if slices.ContainsFunc(v.body.Work.Files, func(name batch.FileName) bool { return name.String() == string(v.EachName) }) {
+	if slices.ContainsFunc(v.body.Work.Files, func(name orderspec.FileName) bool { return name.String() == string(v.EachName) }) {
 		return fault.Usagef("--file and the entries of %s both have the last name %s", r.Name, string(v.EachName))
 	}
 	return r.checkEntries(before)
@@ -280,7 +281,7 @@ func (w body) digest(v *Revision) ([]byte, error) {
 	w.Work.Until = time.Time{}
 	w.Work.Life = 0
 	text, err := json.Marshal(w)
-	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err
+	return orderspec.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err
 }
 
 func (w body) withoutWindow() body {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 )
 
 // A signed order cannot change. This file decides which waiting orders a sync cancels, and leaves again if they are still needed.
@@ -21,7 +21,7 @@ func (s Sync) relabels(key string) bool {
 
 // endsFreeze reports whether the command has just ended a machine's freeze of a release.
 func (s Sync) endsFreeze(m *machine, release string) bool {
-	return naming.Freezes(s.EarlierLabels[m.ID], release) && !naming.Freezes(m.Labels, release)
+	return standing.Freezes(s.EarlierLabels[m.ID], release) && !standing.Freezes(m.Labels, release)
 }
 
 // planReplacing cancels the waiting orders that a freeze forbids, or that have an old entry or window.
@@ -36,8 +36,8 @@ func (s *syncRun) planReplacing() {
 			has := m.has(r.Name)
 			updates := has.Version != "" && !o.Release.Removes() && o.Release.Number != has.Number
 			frozen := updates && m.isFrozen(r.Name)
-			isHotfix := v != nil && v.typedSelection().names(m) && !s.opts.relabels(naming.FreezeLabel)
-			hasOldWindow := updates && s.opts.relabels(naming.WindowLabel) && s.opts.lacksLabelWindow(o, v, m)
+			isHotfix := v != nil && v.typedSelection().names(m) && !s.opts.relabels(standing.FreezeLabel)
+			hasOldWindow := updates && s.opts.relabels(standing.WindowLabel) && s.opts.lacksLabelWindow(o, v, m)
 			switch {
 			case frozen && !isHotfix:
 				cancels = append(cancels, o)
@@ -62,9 +62,9 @@ func (r *Release) revisionOf(o wire.OrderRecord) *Revision {
 // lacksLabelWindow reports whether an order should have the window of its machine's label, and has another. v can be nil.
 func (s Sync) lacksLabelWindow(o wire.OrderRecord, v *Revision, m *machine) bool {
 	hasOwnWindow := v != nil && !v.body.Work.Window.IsZero()
-	window, _ := naming.Window(m.Labels) // the command has checked it
-	if window.IsZero() {                 // the --window of a rollback or a retry is only in the order, and must outlast the label
-		earlier, _ := naming.Window(s.EarlierLabels[m.ID])
+	window, _ := standing.Window(m.Labels) // the command has checked it
+	if window.IsZero() {                   // the --window of a rollback or a retry is only in the order, and must outlast the label
+		earlier, _ := standing.Window(s.EarlierLabels[m.ID])
 		hasOwnWindow = hasOwnWindow || o.Window != earlier
 	}
 	return !hasOwnWindow && o.Window != window
@@ -72,9 +72,9 @@ func (s Sync) lacksLabelWindow(o wire.OrderRecord, v *Revision, m *machine) bool
 
 // noteUnknownFreeze warns of a mistyped name, which would leave machines unprotected.
 func (b *Book) noteUnknownFreeze(labels map[string]string) {
-	for _, name := range naming.FrozenReleases(labels) {
-		if name != naming.FreezeAll && !slices.ContainsFunc(b.releases, func(r *Release) bool { return r.Name == name }) {
-			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s takes the name of a release, or all", name, naming.FreezeLabel)
+	for _, name := range standing.FrozenReleases(labels) {
+		if name != standing.FreezeAll && !slices.ContainsFunc(b.releases, func(r *Release) bool { return r.Name == name }) {
+			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s takes the name of a release, or all", name, standing.FreezeLabel)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -55,7 +55,7 @@ func testRelease(versions ...string) *Release {
 			continue
 		}
 		v.judgement = judgement{state: words[1], batch: &wire.Batch{ID: v.batchID()}}
-		r.setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}}, Pacing: wire.Pacing{Canary: 1}, Machines: Selection{Except: []string{"outside"}}})
+		r.setBody(v, body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Pacing: wire.Pacing{Canary: 1}, Machines: Selection{Except: []string{"outside"}}})
 	}
 	return r
 }

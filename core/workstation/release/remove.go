@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // CheckRemovable is like CheckExists, but also accepts a release whose removal is not complete, or that only machines have.
@@ -26,7 +26,7 @@ func (b *Book) Remove(ctx context.Context, r *Release) (Sent, error) {
 		return Sent{}, err
 	}
 	b.client.Urgent = true
-	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
+	work := &body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
 	v, err := b.sender.newVersion(ctx, r, "", work)
 	if err != nil {
 		return Sent{}, err

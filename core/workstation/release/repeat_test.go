@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
@@ -35,7 +36,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		if c.asJob {
 			r.latest().body, r.latest().unreadable = nil, errNoTeamKey
 		}
-		window := batch.Work{NotBefore: testNow.Add(time.Hour), Until: testNow.Add(2 * time.Hour), Life: time.Minute}
+		window := orderspec.Work{NotBefore: testNow.Add(time.Hour), Until: testNow.Add(2 * time.Hour), Life: time.Minute}
 		draft := Draft{Each: "secrets", Job: batch.Job{Work: window, WithEach: true, ExpiryChosen: true}}
 		got, err := r.planRepetition(r.latest(), draft, &typed, r.machines, testNow)
 		if codeOf(err) != c.code {
@@ -91,7 +92,7 @@ func TestRetryOrdersOnlyMachinesThatLackVersion(t *testing.T) {
 		v := r.revision(c.number)
 		v.batch.About = &wire.BatchAbout{Release: new(v.Mark())}
 		repeats := map[string]bool{"failed": true, "fixed": true, "waiting": true, "left": false}
-		d, err := r.planRetry(v.batch, repeats, RetryOptions{New: c.addNew, Window: new(batch.Window)}, testNow)
+		d, err := r.planRetry(v.batch, repeats, RetryOptions{New: c.addNew, Window: new(orderspec.Window)}, testNow)
 		if codeOf(err) != c.code || err == nil && describeDelivery(d) != c.want {
 			t.Errorf("%+v: got %+v, %v", c, d, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -18,7 +19,7 @@ import (
 type RetryOptions struct {
 	New      bool // also order the selected machines that are not in the batch
 	WithEach bool
-	Window   *batch.Window
+	Window   *orderspec.Window
 }
 
 // Retry submits a further round of a batch of a release.

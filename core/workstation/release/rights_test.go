@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
@@ -92,7 +92,7 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 	for _, c := range []struct{ allowedNow, published, code string }{{"deploy.sh", "old", ""}, {"deploy.sh", "never allowed", CodeHeld}, {"other.sh", "old", CodeHeld}} {
 		r := testRelease("v1 good job")
 		r.rights = newRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), testNow)
-		r.setBody(r.latest(), body{Work: batch.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
+		r.setBody(r.latest(), body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
 		if err := r.checkNotHeld(r.latest()); codeOf(err) != c.code {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -122,7 +122,7 @@ func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
 }
 
 func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
-	work := batch.Work{Argv: []wire.Exact{"deploy"}}
+	work := orderspec.Work{Argv: []wire.Exact{"deploy"}}
 	for name, c := range map[string]struct {
 		body  body
 		files int64
@@ -143,7 +143,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
 		v := &Revision{signer: "member", versionDoc: versionDoc{Guarded: c.inDocument}}
-		testRelease().setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
+		testRelease().setBody(v, body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
 		if v.body.Work.GuardFiles != c.want {
 			t.Errorf("%+v: got the opposite", c)
 		}

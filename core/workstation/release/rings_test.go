@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // ringRelease returns the release "till" of an upgraded team, with the new machines "stable", "pilot" and "office". Each
@@ -31,7 +31,7 @@ func ringRelease(revisions ...string) *Release {
 		v := r.revisions[0]
 		v.base = r.revision(v.Promotes)
 		v.judgement = judgement{state: words[1], batch: &wire.Batch{ID: v.batchID()}}
-		r.setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}}, Machines: Selection{Selector: words[2]}})
+		r.setBody(v, body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: Selection{Selector: words[2]}})
 	}
 	r.judgePromotions()
 	r.addMachine("stable", 0).Labels = map[string]string{"role": "kiosk", "site": "north"}

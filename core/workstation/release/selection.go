@@ -4,13 +4,11 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -152,17 +150,17 @@ func (s Selection) filter() *wire.MachineFilter {
 func (s Selection) matcher() (func(*machine) bool, error) {
 	var tests []func(*machine) bool
 	for _, part := range s.parts() {
-		match, err := lookup.MatchLabels(part.Selector)
+		labels, err := wire.ParseLabelSelector(part.Selector)
 		if err != nil {
 			return nil, fault.Usagef("%w", err)
 		}
-		names, except := planeclient.NewNameSet(part.Names), planeclient.NewNameSet(part.Except)
+		names, except := nameset.NewSet(part.Names), nameset.NewSet(part.Except)
 		tests = append(tests, func(m *machine) bool {
 			name := m.Name
 			if m.HasOwnName() {
 				name = ""
 			}
-			return match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
+			return labels.Match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
 		})
 	}
 	return func(m *machine) bool {

@@ -11,9 +11,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -102,13 +103,13 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 }
 
 // chooseWindow gives the orders the window that the person has typed. Otherwise it names the window of their version.
-func (s *sender) chooseWindow(d *delivery, typed batch.Window) error {
+func (s *sender) chooseWindow(d *delivery, typed orderspec.Window) error {
 	if kept := d.body.Work.Window; !typed.DailySet && !kept.IsZero() {
 		s.client.Progress.Notef("fleet: the orders of %s wait for its window %s; to start at once, add --window any", d.version.Mark(), kept)
 	}
 	followsLabels := !typed.DailySet && d.body.Work.Window.IsZero() && d.changesVersion()
-	if followsLabels && slices.ContainsFunc(d.machines, func(m *machine) bool { return m.Labels[naming.WindowLabel] != "" }) {
-		s.client.Progress.Notef("fleet: machines change their version only in their %s; to start at once, add --window any", naming.WindowLabel)
+	if followsLabels && slices.ContainsFunc(d.machines, func(m *machine) bool { return m.Labels[standing.WindowLabel] != "" }) {
+		s.client.Progress.Notef("fleet: machines change their version only in their %s; to start at once, add --window any", standing.WindowLabel)
 	}
 	d.windowChosen = typed.DailySet
 	return typed.ApplyDaily(&d.body.Work)

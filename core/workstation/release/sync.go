@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -24,7 +25,7 @@ type Sync struct {
 	Prunes    bool            // remove old documents in spite of Only
 	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
 	Again  *Selection
-	Window batch.Window // only its Daily counts, and only with Again
+	Window orderspec.Window // only its Daily counts, and only with Again
 	// Relabel is the command's change of labels for the machines in Only, or nil. A dry run assumes it.
 	Relabel *wire.LabelRequest
 	// EarlierLabels has the signed labels before that change, by machine ID.
@@ -169,7 +170,7 @@ func (s *Step) add(e *batch.Addressee) {
 
 // HasFailed reports whether a machine lacks its order for a reason that needs a person. A withheld entry is no such reason.
 func (s Step) HasFailed() bool {
-	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m Miss) bool { return m.Error.Code != batch.CodeWithheld })
+	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m Miss) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
 // assumeLabels applies Sync.Relabel to this command's copy of the machines.

@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 )
 
 // syncPlan has the batches that a release needs.
@@ -123,7 +122,7 @@ func (r *Release) keptUntilWindow(m machineState, opts Sync) *Revision {
 	if !isBehind || !m.report.Rings {
 		return nil
 	}
-	hasWindow := m.Labels[naming.WindowLabel] != "" || !m.target.body.Work.Window.IsZero()
+	hasWindow := m.Labels[standing.WindowLabel] != "" || !m.target.body.Work.Window.IsZero()
 	if !hasWindow || opts.Window.DailySet { // with --window, the repair would start no earlier than the update
 		return nil
 	}

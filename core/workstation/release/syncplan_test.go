@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 )
 
 func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
@@ -131,7 +131,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		want   string
 	}{
 		"the update waits":       {func(*Release, *machine, *Sync) {}, repairsFirst},
-		"it does not wait":       {func(_ *Release, m *machine, _ *Sync) { delete(m.Labels, naming.WindowLabel) }, onlyUpdates},
+		"it does not wait":       {func(_ *Release, m *machine, _ *Sync) { delete(m.Labels, standing.WindowLabel) }, onlyUpdates},
 		"--window":               {func(_ *Release, _ *machine, s *Sync) { s.Window.DailySet = true }, onlyUpdates},
 		"nothing needs a repair": {func(_ *Release, _ *machine, s *Sync) { s.Again = nil }, onlyUpdates},
 		"an old agent":           {func(_ *Release, m *machine, _ *Sync) { m.report.Rings = false }, onlyUpdates},
@@ -141,7 +141,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 	} {
 		r := ringRelease("v1 good ring=beta", "v2 good role=kiosk")
 		m := r.machineNamed("pilot")
-		m.Labels[naming.WindowLabel] = "sun"
+		m.Labels[standing.WindowLabel] = "sun"
 		m.report.Rings = true
 		m.report.Has = []wire.MachineRelease{{ReleaseMark: r.revision(1).Mark()}}
 		opts := Sync{Again: new(Selection), Only: map[string]bool{m.ID: true}}

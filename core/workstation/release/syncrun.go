@@ -8,7 +8,6 @@ import (
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 )
 
 // syncRun is the sync of one release. It first plans all cancellations and batches, and then applies them.
@@ -41,7 +40,7 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) ([]Step, erro
 	}
 	s.addRest()
 	s.nameNewEntries()
-	if opts.relabels(naming.FreezeLabel) {
+	if opts.relabels(standing.FreezeLabel) {
 		s.plan.Hints = r.rejoinSteps(s.needs.concerned)
 	}
 	if opts.Show != nil {

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
 )
 
 func TestFirstUploadThatWasCutOffGoesAfterADay(t *testing.T) {
@@ -97,7 +97,7 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 	r := ringRelease("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v4 good role=kiosk",
 		"fix1 good ring=beta", "fix2 good ring=beta", "fix3 good ring=beta")
 	m := r.machineNamed("pilot")
-	m.Labels[naming.FreezeLabel] = r.Name
+	m.Labels[standing.FreezeLabel] = r.Name
 	install := func(v *Revision) { m.report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
 	install(r.revision(1))
 	for _, name := range []string{"fix1", "fix2", "fix3"} {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // trial is a job's version v1 with --canary 2 and --max-failed 2, and the evidence about it. A member's v2 follows it.
@@ -168,7 +168,7 @@ func TestFirstRoundCountsAfterRetryOnlyIfBatchCannotFail(t *testing.T) { // R53
 		"with --max-failed": {given{noCanaries}, false},
 	} {
 		v := c.given.trial().v
-		if got := slices.Contains(v.provingOrders(1), batch.OrderID(v.batchID(), 0)); got != c.want {
+		if got := slices.Contains(v.provingOrders(1), orderspec.OrderID(v.batchID(), 0)); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

@@ -3,14 +3,14 @@ package release
 import (
 	"fmt"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // windowNotes warns if machines could install work at a time of day that the person seems to avoid.
-func (r *Release) windowNotes(work batch.Work, machines []*machine) (notes []string) {
+func (r *Release) windowNotes(work orderspec.Work, machines []*machine) (notes []string) {
 	if !work.Window.IsZero() {
 		return nil
 	}
@@ -19,7 +19,7 @@ func (r *Release) windowNotes(work batch.Work, machines []*machine) (notes []str
 	}
 	all := r.candidates()
 	for _, m := range machines {
-		if _, has := m.Labels[naming.WindowLabel]; has {
+		if _, has := m.Labels[standing.WindowLabel]; has {
 			continue
 		}
 		if v := all.assign(m).target; v != nil && v.body != nil && !v.body.Work.Window.IsZero() {

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
@@ -52,7 +51,7 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 	if err != nil {
 		return nil, fault.Usagef("--on: %w", err)
 	}
-	names := planeclient.NewNameSet(s.Names)
+	names := nameset.NewSet(s.Names)
 	for _, m := range machines {
 		name := m.Name
 		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {

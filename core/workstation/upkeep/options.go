@@ -6,8 +6,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 )
@@ -24,7 +24,7 @@ type Options struct {
 	onSet    bool // --or-order is given, with any value
 	declared bool // the command has the flags
 	canary   command.Share
-	window   batch.Window
+	window   orderspec.Window
 	SignKey  string
 	Batch    string // the ID of the batch; empty for a random one
 	Detach   bool   // leave the orders, and do not wait for them

@@ -8,11 +8,12 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // Order is the order for one machine.
 type Order struct {
-	batch.Work
+	orderspec.Work
 	Kind     string           // see wire.BatchAbout; the default is wire.KindUpkeep
 	Bring    batch.LocalFiles // in the place of Work.Files
 	Input    []byte           // the standard input
@@ -36,7 +37,7 @@ func AgentdOrder(args ...string) Order {
 
 // ShellOrder returns an order that runs a script with these arguments.
 func ShellOrder(script string, args ...string) Order {
-	work := batch.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
+	work := orderspec.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
 	for _, word := range append([]string{"/bin/sh", "-c", script, "agentd"}, args...) {
 		work.Argv = append(work.Argv, wire.Exact(word))
 	}

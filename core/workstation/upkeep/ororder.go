@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -36,8 +37,8 @@ type orOrder struct {
 	rows   map[string]wire.Machine // by ID
 	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
 	awaitsAlone map[string]bool
-	window      batch.Work // holds only the expiry time
-	kind        string     // the Order.Kind of the jobs
+	window      orderspec.Work // holds only the expiry time
+	kind        string         // the Order.Kind of the jobs
 }
 
 // run calls selected() once r.client is open.

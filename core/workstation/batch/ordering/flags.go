@@ -2,11 +2,11 @@ package ordering
 
 import (
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
 // WindowFlags returns --window, --not-before and --expires.
-func WindowFlags(w *batch.Window) command.Flags {
+func WindowFlags(w *orderspec.Window) command.Flags {
 	return command.Flags{
 		command.String(&w.Daily, "window", "", "start only in these `HOURS` of the machine's day, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").SetAnywhere(&w.DailySet),
 		command.String(&w.NotBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&w.NotBeforeSet),
@@ -15,7 +15,7 @@ func WindowFlags(w *batch.Window) command.Flags {
 }
 
 // ExpiresFlag returns --expires.
-func ExpiresFlag(w *batch.Window) command.Flag {
+func ExpiresFlag(w *orderspec.Window) command.Flag {
 	return command.String(&w.Expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d; for a release, and at most, 30d)").SetAnywhere(&w.ExpiresSet)
 }
 

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -95,7 +95,7 @@ func lacksNewAgent(s release.Step) bool {
 func keepWithEach(steps []release.Step) {
 	for _, s := range steps {
 		for i, m := range s.Missed {
-			if m.Error.Code == batch.CodeNoEntry {
+			if m.Error.Code == orderspec.CodeNoEntry {
 				s.Missed[i].Error.Hint += " --with-each"
 			}
 		}
@@ -179,7 +179,7 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		default:
 			c.Notef("left %s for %s, until %s (batch %s)", what, view.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), view.Clean(s.Batch))
 		}
-		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m release.Miss) bool { return m.Error.Code == batch.CodeWithheld && !how.Withheld })
+		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m release.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
 		for len(missed) > 0 {
 			why := missed[0].Error
 			var names []string

@@ -1,4 +1,4 @@
-package naming
+package standing
 
 import (
 	"fmt"
@@ -18,16 +18,6 @@ const (
 
 // FreezeAll is the value of FreezeLabel for all releases.
 const FreezeAll = "all"
-
-// OwnLabels has the keys with the prefix "fleet." that mean something.
-var OwnLabels = []string{FreezeLabel, IntervalLabel, SilenceLabel, WindowLabel}
-
-// WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
-func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
-	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) {
-		notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(OwnLabels, ", "))
-	}
-}
 
 // Window returns the window in WindowLabel. It is zero without that label.
 func Window(labels map[string]string) (wire.DailyWindow, error) {
@@ -56,7 +46,8 @@ func Freezes(labels map[string]string, release string) bool {
 	return slices.Contains(names, release) || slices.Contains(names, FreezeAll)
 }
 
-func checkChangeLabels(labels map[string]string) error {
+// CheckLabels validates the values of FreezeLabel and WindowLabel.
+func CheckLabels(labels map[string]string) error {
 	for _, name := range FrozenReleases(labels) {
 		if wire.CheckReleaseName(name) != nil {
 			return fmt.Errorf("label %s: the value must be the name of a release, or all, not %.64q", FreezeLabel, labels[FreezeLabel])

@@ -1,13 +1,19 @@
-package batch
+package orderspec
 
 import (
-	"os"
+	"fmt"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Codes of the errors for a machine that gets no order because of --each.
+const (
+	CodeNoEntry  = "no_entry"
+	CodeWithheld = "entry_withheld"
 )
 
 // CodeEntryAmbiguous is the code of the error for a machine that matches the entries of two labels.
@@ -45,9 +51,16 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 		WithSteps(remedy.Fix("remove one of these labels, or add an entry with the machine's name"))
 }
 
-// Choose is ChooseEntry for the entries in the directory.
-func (d EachDir) Choose(machine string, labels map[string]string) (string, error) {
-	return ChooseEntry(machine, labels, d.has)
+// NearMiss completes the error for a machine without an entry, if a name differs only in letter case, in '_' for '-', or
+// by an extension. Otherwise it returns "".
+func NearMiss(machine string, names []string) string {
+	plain := func(name string) string {
+		return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(name), "_", "-")) + "."
+	}
+	for _, name := range names {
+		if strings.HasPrefix(plain(name), plain(machine)) {
+			return fmt.Sprintf(", only %q", name)
+		}
+	}
+	return ""
 }
-
-func (d EachDir) has(name string) bool { return IsEntryName(name) && !lacks(os.DirFS(string(d)), name) }

@@ -1,0 +1,22 @@
+package orderspec
+
+import (
+	"crypto/pbkdf2"
+	"crypto/sha256"
+)
+
+// digestRounds makes it slow to guess a short password from its digest, and costs a submission some milliseconds.
+const digestRounds = 100_000
+
+// SlowDigest returns a salted digest, or nil for an empty value.
+func SlowDigest(salt, value []byte) []byte {
+	if len(value) == 0 {
+		return nil
+	}
+	sum := sha256.Sum256(value) // HMAC pads a short key with zero bytes, so two different values could be the same key
+	key, err := pbkdf2.Key(sha256.New, string(sum[:]), salt, digestRounds, sha256.Size)
+	if err != nil {
+		panic(err) // cannot happen: the lengths are valid
+	}
+	return key
+}

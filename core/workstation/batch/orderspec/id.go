@@ -1,0 +1,33 @@
+package orderspec
+
+import (
+	"crypto/sha256"
+	"fmt"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// FirstOrderID returns the ID of the first orders of a batch whose ID a person chose. It differs from person to person, so
+// that two batches with the same ID can reach the same machine.
+func FirstOrderID(batch, person string) string {
+	sum := sha256.Sum256([]byte(person))
+	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
+}
+
+// OrderID returns the ID of the orders of one round.
+func OrderID(first string, round int) string {
+	if round == 0 {
+		return first
+	}
+	return withSuffix(first, fmt.Sprintf(".r%d", round))
+}
+
+// withSuffix returns a valid order ID that ends in the suffix. If the result would be too long, a digest replaces the
+// end of id, so that different IDs stay different.
+func withSuffix(id, suffix string) string {
+	if wire.IsOrderID(id + suffix) {
+		return id + suffix
+	}
+	sum := sha256.Sum256([]byte(id))
+	return fmt.Sprintf("%.32s-%x%s", id, sum[:4], suffix)
+}

@@ -1,0 +1,131 @@
+// Package orderspec describes what an order does and when, as plain values. Package batch signs and submits such orders.
+//
+// The package must not read files or use the network, so that code which only decides can depend on it.
+package orderspec
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Work is a command and its options. It can come from another key, so it has no path of this computer. The fields that
+// wire.Order has too mean the same here.
+type Work struct {
+	Argv      []wire.Exact     `json:"argv"`
+	Script    []byte           `json:"script,omitempty"`
+	Workspace string           `json:"workspace,omitempty"`
+	Dir       string           `json:"dir,omitempty"`
+	TimeoutS  int64            `json:"timeout_s,omitempty"`
+	Replaces  string           `json:"replaces,omitempty"`
+	Alone     bool             `json:"alone,omitempty"`
+	InTurn    bool             `json:"in_turn,omitempty"`
+	Repair    bool             `json:"repair,omitempty"`
+	NotBefore time.Time        `json:"not_before,omitzero"`
+	Window    wire.DailyWindow `json:"window,omitzero"`
+	// Files has the names of the files of --file, and FilesSHA256 the digest of their archive once it is uploaded.
+	Files       []FileName   `json:"files,omitempty"`
+	FilesSHA256 string       `json:"files_sha256,omitempty"`
+	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
+	// Phases makes a fleet without phases skip the whole record, so that it cannot retry a change without its undo.
+	Phases *wire.OrderPhases `json:"phases,omitempty"`
+	// Release is set if the work is a version of a release.
+	Release *wire.ReleaseMark `json:"release,omitempty"`
+	// Each is the name under which each machine gets its entry of --each.
+	Each wire.Exact `json:"each,omitempty"`
+	// GuardFiles is set if a limited key has chosen the files, and another key signs the work.
+	GuardFiles bool `json:"guarded,omitempty"`
+	// Until is an expiry time that the person chose. If it is zero, an order expires Life after it is signed.
+	Until time.Time     `json:"until,omitzero"`
+	Life  time.Duration `json:"life_ns,omitempty"`
+}
+
+// FileName is the name under which a file arrives on a machine. It is not a path of this computer.
+type FileName struct{ name wire.Exact }
+
+// LastName returns the name for a path. The name is empty for the root directory, so that no name is an absolute path.
+func LastName(path wire.Exact) FileName {
+	name := strings.TrimPrefix(filepath.Base(string(path)), "/")
+	return FileName{wire.Exact(name)}
+}
+
+// String returns the name, for people.
+func (n FileName) String() string { return string(n.name) }
+
+// MarshalJSON implements json.Marshaler.
+func (n FileName) MarshalJSON() ([]byte, error) { return n.name.MarshalJSON() }
+
+// UnmarshalJSON implements json.Unmarshaler. It keeps only the last name of a path.
+func (n *FileName) UnmarshalJSON(text []byte) error {
+	var path wire.Exact
+	err := path.UnmarshalJSON(text)
+	*n = LastName(path)
+	return err
+}
+
+// Order returns the part of an order that is the same for all machines.
+func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
+	o := &wire.Order{
+		Schema:     wire.SchemaOrderText,
+		Env:        env,
+		Input:      input,
+		Argv:       w.Argv,
+		Workspace:  w.Workspace,
+		Dir:        w.Dir,
+		TimeoutS:   w.TimeoutS,
+		Replaces:   w.Replaces,
+		Alone:      w.Alone,
+		Script:     w.Script,
+		InTurn:     w.InTurn,
+		Repair:     w.Repair,
+		Phases:     w.Phases,
+		Window:     w.Window,
+		Release:    w.Release,
+		GuardFiles: w.GuardFiles,
+		SignedAt:   wire.HashedTime{Time: now},
+		NotBefore:  wire.HashedTime{Time: w.NotBefore.UTC().Truncate(time.Millisecond)},
+		ExpiresAt:  wire.HashedTime{Time: now.Add(w.Life)},
+	}
+	if !w.Until.IsZero() {
+		o.ExpiresAt.Time = w.Until.UTC().Truncate(time.Millisecond)
+	}
+	return o
+}
+
+// CarriesFiles reports whether the work needs a depot.
+func (w *Work) CarriesFiles() bool { return len(w.Files) > 0 || len(w.Fetch) > 0 }
+
+// Sample returns an order that has the parts by which the limits of a key judge the work. It is for no machine.
+func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
+	o := w.Order(env, input, now)
+	if w.Each != "" {
+		o.Each = &wire.OrderEach{Name: w.Each}
+	}
+	if w.CarriesFiles() {
+		o.Depot = &wire.OrderDepot{Fetch: w.Fetch}
+	}
+	if len(w.Files) > 0 {
+		o.Depot.Files = &wire.OrderFiles{SHA256: w.FilesSHA256}
+	}
+	return o
+}
+
+// Confine prepares the work of another key for this person's signature. It returns an error unless that key may order it
+// now. For a limited key, it changes the work as a machine does for that key's own order. It changes Argv and Phases in place.
+func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
+	sample := w.Sample(env, input, now)
+	if err := order.Allows(by, sample, now); err != nil {
+		return err
+	}
+	if by.Confined() && len(w.Fetch) > 0 {
+		return errors.New("a machine limits --fetch only in an order that the limited key has signed itself")
+	}
+	order.Confine(by, sample) // the sample shares Argv and Phases with the work
+	w.GuardFiles = sample.GuardFiles
+	w.Replaces = sample.Replaces
+	return nil
+}
