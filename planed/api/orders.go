@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -37,6 +38,8 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
+	case !s.Basis.Fits():
+		return bad("the basis of the order is too long")
 	case s.Window.Check() != nil:
 		return bad(`"window" must have the form 02:00-04:00`)
 	case s.Meeting && !s.Repair:
@@ -242,7 +245,12 @@ func (a *API) cancelOrder(c *call) error {
 	if err != nil {
 		return err
 	}
-	o, err := a.Store.CancelOrder(c.ctx(), machine, id, c.by(), a.Now())
+	var req wire.OrderCancellation
+	var code string
+	if json.Unmarshal(c.body, &req) == nil && req.Outdated { // the route accepts any body
+		code = wire.OrderOutdated
+	}
+	o, err := a.Store.CancelOrder(c.ctx(), machine, id, code, c.by(), a.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return noOrder(machine, id)
 	}

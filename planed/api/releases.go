@@ -19,13 +19,14 @@ func (a *API) releases(c *call) error {
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
 	report.Promotions = order.Promotions(found.Releases)
 	report.Rings = a.Member.OthersHave(wire.FeatureRings)
+	report.Bases = a.Member.OthersHave(wire.FeatureBases)
 	orders := map[string][]*order.Order{}
 	for _, o := range found.Orders {
 		orders[o.Machine] = append(orders[o.Machine], o)
 	}
 	err = a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		m := a.view(r)
-		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Has: m.Releases}
+		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Has: m.Releases, AdmittedAt: wire.Time{Time: r.AdmittedAt}}
 		if m.Admission != nil {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}

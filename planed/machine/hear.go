@@ -115,7 +115,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
 // A new feature of agents changes the value by itself.
-var bodyFormat = byte(13 + len(wire.AgentFeatures))
+var bodyFormat = byte(14 + len(wire.AgentFeatures))
 
 func (r *Row) copyReport(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()

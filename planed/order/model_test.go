@@ -165,7 +165,7 @@ func TestPlaneAndMachineAgreeOnEveryOrder(t *testing.T) { // R38
 			case 4:
 				if len(m.orders) > 0 {
 					o := rapid.SampledFrom(m.orders).Draw(rt, "order")
-					_, err := o.Cancel(mo, rapid.Bool().Draw(rt, "silent"), m.now)
+					_, err := o.Cancel(mo, "", rapid.Bool().Draw(rt, "silent"), m.now)
 					m.note("a person cancels %s: %v", o.ID, err)
 				}
 			case 5:

@@ -46,8 +46,10 @@ func holdsBack(reason string, t Terms) bool {
 // Expired reports whether the order is waiting and can no longer be handed out.
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
-// early reports whether the order waits for its own time, or for the time of an earlier release.
-func (e *Entry) early(now time.Time) bool { return e.AwaitsEarlier || e.beforeItsTime(now) }
+// early reports whether the order waits for its own time, for an earlier release, or for its version to recover.
+func (e *Entry) early(now time.Time) bool {
+	return e.AwaitsEarlier || e.Unhealthy || e.beforeItsTime(now)
+}
 
 // beforeItsTime reports whether the order waits for its earliest start, or for its window.
 func (e *Entry) beforeItsTime(now time.Time) bool {

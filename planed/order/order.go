@@ -72,6 +72,7 @@ type Order struct {
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
 	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Meeting: s.Meeting, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
 	terms.Window.Daily = s.Window
+	terms.Basis = s.Basis
 	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
 	return &Order{Terms: terms, Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
 		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
@@ -331,8 +332,8 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 
 // Cancel cancels the order at a person's request. It returns ErrStarted for a running order, and also for a claimed
 // one, because the machine could start it at any time. However, a claimed order can be cancelled if "silent" is true
-// (see Order.Silent), because it may never have reached the machine.
-func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event, error) {
+// (see Order.Silent), because it may never have reached the machine. The code is empty, or wire.OrderOutdated.
+func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) ([]audit.Event, error) {
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:
 		return nil, nil
@@ -341,7 +342,7 @@ func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event
 	case state == wire.OrderRunning, state == wire.OrderClaimed && !silent:
 		return nil, ErrStarted
 	}
-	return o.Withdraw("", by.Actor, now), nil
+	return o.Withdraw(code, by.Actor, now), nil
 }
 
 // AskToStop records that a person has sent a stop for an order that its machine has.

@@ -93,7 +93,7 @@ func TestOnlyWaitingOrderCanBeCancelled(t *testing.T) {
 	cancel := func(change func(*Order), silent bool) error {
 		o := example(1)
 		change(o)
-		_, err := o.Cancel(mo, silent, now)
+		_, err := o.Cancel(mo, "", silent, now)
 		return err
 	}
 	claim := func(o *Order) { o.Claim(now) }

@@ -28,13 +28,14 @@ type Entry struct {
 	Hidden          bool // the stored entry makes a planed without batches skip the order
 
 	// The remaining fields are not encoded. The store sets them from the order's terms and from its batch.
-	Terms  Terms
-	Gate   string // see Batch.Gate
-	Closed bool   // the batch is closed
-	Small  bool   // see Batch.Small
-	Lively bool   // see Batch.Lively
-	Seats  int    // see Batch.Seats
-	Merit  Merit  // see Batch.Merit
+	Terms     Terms
+	Gate      string // see Batch.Gate
+	Closed    bool   // the batch is closed
+	Small     bool   // see Batch.Small
+	Lively    bool   // see Batch.Lively
+	Seats     int    // see Batch.Seats
+	Merit     Merit  // see Batch.Merit
+	Unhealthy bool   // the order HeedsHealth, and its version fails on each machine that has it
 	// Arrange sets the last three fields.
 	AwaitsEarlier bool   // see keepFirstSequence
 	Replaced      bool   // the order must be cancelled for a later version

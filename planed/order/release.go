@@ -154,7 +154,7 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Terms.Release; mark.Number > m.Release(mark.Name).Number {
-			lacked = append(lacked, o.View(m, m.Name, now, opened))
+			lacked = append(lacked, o.viewWithBasis(m, now, opened))
 		}
 	}
 	return lacked
@@ -164,10 +164,24 @@ func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked
 func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Terms.Release; o.Terms.Repeats && mark.Number == m.Release(mark.Name).Number {
-			repeats = append(repeats, o.View(m, m.Name, now, opened))
+			repeats = append(repeats, o.viewWithBasis(m, now, opened))
 		}
 	}
 	return repeats
+}
+
+func (o *Order) viewWithBasis(m *wire.Machine, now, opened time.Time) wire.OrderRecord {
+	v := o.View(m, m.Name, now, opened)
+	v.Basis = o.Terms.Basis
+	return v
+}
+
+// HeedsHealth reports whether the order waits while its version is unhealthy everywhere. An order without a basis does not,
+// because it may be a rollback.
+func (e *Entry) HeedsHealth() bool {
+	t := &e.Terms
+	spreadsVersion := t.Release != nil && !t.Release.Removes() && !t.Repeats
+	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
 }
 
 // Merit says whether the version of a batch is good, by the plane's records.
@@ -236,7 +250,7 @@ func Arrange(queue []Entry, now time.Time) {
 func keepFirstSequence(queue []Entry, now time.Time) {
 	var delayed []*Entry
 	for i := range queue {
-		if e := &queue[i]; e.installsFirst() && e.beforeItsTime(now) && !e.Expired(now) && !e.Closed && !e.superseded() {
+		if e := &queue[i]; e.installsFirst() && (e.Unhealthy || e.beforeItsTime(now)) && !e.Expired(now) && !e.Closed && !e.superseded() {
 			delayed = append(delayed, e)
 		}
 	}

@@ -38,6 +38,8 @@ type Terms struct {
 	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
 	// Repeats means that the machine had the number of Release when the order was submitted.
 	Repeats bool `json:"repeats,omitempty"`
+	// Basis is nil for the order of an older command line. An older planed drops it.
+	Basis *wire.OrderBasis `json:"basis,omitempty"`
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order

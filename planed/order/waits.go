@@ -99,6 +99,9 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
 	}
+	if e.Unhealthy {
+		o.Waits = append(o.Waits, wire.OrderWaitsHealth)
+	}
 	if e.AwaitsEarlier {
 		o.Waits = append(o.Waits, wire.OrderWaitsSequence)
 	}
@@ -174,6 +177,6 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return true
 	}
-	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence}
+	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence, wire.OrderWaitsHealth}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

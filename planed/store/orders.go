@@ -127,7 +127,7 @@ type Orders interface {
 	// CancelOrder cancels an order. It returns ErrNotFound if there is no such order, or if the
 	// person is not allowed to see it. If it is too late to cancel the order, the error is
 	// order.ErrStarted or order.ErrEnded.
-	CancelOrder(ctx context.Context, machine, id string, by machine.By, now time.Time) (*order.Order, error)
+	CancelOrder(ctx context.Context, machine, id, code string, by machine.By, now time.Time) (*order.Order, error)
 	// Orders returns the orders that the person is allowed to see, newest first. To get the following page,
 	// pass next as OrderFilter.Before. On the last page, next is 0.
 	Orders(ctx context.Context, f OrderFilter, by machine.By) (all []*order.Order, next uint64, err error)

@@ -36,6 +36,12 @@ func (c *Client) CancelOrder(ctx context.Context, machine, id string) (Unverifie
 	return c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
 }
 
+// CancelOutdated is like CancelOrder, and gives the order the code wire.OrderOutdated.
+func (c *Client) CancelOutdated(ctx context.Context, machine, id string) error {
+	_, err := c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", wire.OrderCancellation{Outdated: true}, machine, id)
+	return err
+}
+
 // requestOrder sends a request about one order. It refuses an answer about another order.
 func (c *Client) requestOrder(ctx context.Context, method, path string, in any, machine, id string) (Unverified[wire.OrderRecord], error) {
 	var none Unverified[wire.OrderRecord]

@@ -109,3 +109,6 @@ func HasExpired(o *wire.OrderRecord) bool {
 func leftChanged(o *wire.OrderRecord) bool {
 	return o != nil && o.Failed() && o.StartedAt != nil && o.Code != wire.OrderUndone
 }
+
+// FailsCheck reports whether the check of a machine's version runs and fails.
+func FailsCheck(has wire.MachineRelease) bool { return has.Unhealthy && !has.CheckStopped }

@@ -19,6 +19,8 @@ const (
 	EventPlaneDown = "plane_down"
 	EventRelease   = "release" // the version of a release has changed
 	EventAgent     = "agent"   // the version of the agent has changed
+	// EventUpdateFailed means that a version of a release or of the agent has failed on the machine.
+	EventUpdateFailed = "update_failed"
 )
 
 // EventsRequest selects the events that have not ended before Since.

@@ -44,6 +44,8 @@ const (
 	FeatureWindows = "windows"
 	// FeatureWeekdays means that an agent or a plane understands a DailyWindow with weekdays.
 	FeatureWeekdays = "weekdays"
+	// FeatureBases means that a plane keeps an OrderBasis and an OrderCancellation, and applies OrderWaitsHealth.
+	FeatureBases = "bases"
 )
 
 // featureUse says which programs of this version have a feature, and how they negotiate it.
@@ -84,6 +86,7 @@ var features = []struct {
 	{FeatureRings, inAgent | inPlane},
 	{FeatureDismissals, inPlane | inAllReplicas},
 	{FeatureWeekdays, inAgent | inPlane | inOrders | inAllReplicas},
+	{FeatureBases, inPlane | inAllReplicas},
 }
 
 // These lists come from the table. Nobody may change them.

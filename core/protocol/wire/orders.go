@@ -39,6 +39,8 @@ type OrderSubmission struct {
 	Window    DailyWindow `json:"window,omitzero"`
 	ExpiresAt Time        `json:"expires_at"`
 	Sealed    []byte      `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
+	// Basis is only for the order of a release.
+	Basis *OrderBasis `json:"basis,omitempty"`
 }
 
 // States of an order.
@@ -228,6 +230,8 @@ type OrderRecord struct {
 	// Kind and Release are those of the BatchAbout of the order's batch.
 	Kind    string       `json:"kind,omitempty"`
 	Release *ReleaseMark `json:"release,omitempty"`
+	// Basis is set only in a ReleaseReport, and only if the order was submitted with one.
+	Basis *OrderBasis `json:"basis,omitempty"`
 	// Proof is set if the order is done, and its machine has signed that.
 	Proof ResultProof `json:"proof,omitzero"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted

@@ -264,6 +264,8 @@ type ReleaseReport struct {
 	Promotions []ReleaseMark `json:"promotions,omitempty"`
 	// Rings means that the plane has FeatureRings.
 	Rings bool `json:"rings,omitempty"`
+	// Bases means that the plane has FeatureBases.
+	Bases bool `json:"bases,omitempty"`
 	// Machines has every machine, also those without a release.
 	Machines []ReleaseMachine `json:"machines"`
 }
@@ -281,6 +283,8 @@ type ReleaseMachine struct {
 	Repeats []OrderRecord `json:"repeats,omitempty"`
 	// Rings means that the agent has FeatureRings.
 	Rings bool `json:"rings,omitempty"`
+	// AdmittedAt is zero if the plane lacks FeatureBases.
+	AdmittedAt Time `json:"admitted_at,omitzero"`
 	// Admission is set until a machine that was admitted in advance has joined.
 	Admission *ReleaseAdmission `json:"admission,omitempty"`
 }

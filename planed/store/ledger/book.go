@@ -31,12 +31,14 @@ type book struct {
 	failed   []*order.Batch  // the batches that have failed in this operation
 	events   []audit.Event   // of the reviews
 	now      time.Time       // the time of the operation, as far as a review or the end of an order has shown it
+
+	unhealthy map[wire.ReleaseMark]bool // see failsEverywhere
 }
 
 // readBook returns the book for a snapshot.
 func (s *Ledger) readBook(t Reader) *book {
 	b := &book{Reader: t, opened: s.backend.Epoch().Opened, batches: map[uint64]*order.Batch{},
-		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}}
+		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{}}
 	b.put = func(o *order.Order) error {
 		_, err := b.note(o)
 		return err
@@ -206,6 +208,11 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 		}
 		if err := b.review(batch, now); err != nil {
 			return nil, err
+		}
+		if e.HeedsHealth() {
+			if e.Unhealthy, err = b.failsEverywhere(*e.Terms.Release); err != nil {
+				return nil, err
+			}
 		}
 		e.Small = batch.Small()
 		e.Lively = batch.Lively(now)

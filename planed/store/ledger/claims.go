@@ -383,10 +383,12 @@ func (t *tx) hearResult(machine string, report *wire.OrderReport, now time.Time)
 		return err
 	}
 	before := history.ReportOf(r)
+	versions := r.Told.Releases
 	newFacts := r.HearFacts(report.Facts)
 	if r.HearReleases(report.Releases) || newFacts {
 		t.PutMachine(r)
 		t.recordReport(r, before, now)
+		t.indexHealth(r.ID, versions, r.Told.Releases)
 	}
 	return nil
 }

@@ -32,6 +32,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		check := c.Check
 		check.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
+		versions := r.Told.Releases
 		heard := r.Hear(check, body)
 		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
@@ -41,6 +42,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		if heard.Changed {
 			t.PutMachine(r)
 			t.recordReport(r, before, c.At)
+			t.indexHealth(r.ID, versions, r.Told.Releases)
 		}
 		if !check.Late {
 			var trace Trace
@@ -224,6 +226,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 			return &store.GoneError{Deleted: r.Gone()}
 		}
 		installation := r.Installation
+		versions := r.Told.Releases
 		events, err := ch.Apply(r)
 		if err != nil {
 			return err
@@ -242,6 +245,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)
 			t.Delete(Histories, []byte(id))
+			t.indexHealth(id, versions, nil)
 			t.CountDeletion()
 		}
 		t.appendSigned(ch.By.Proof, events...)

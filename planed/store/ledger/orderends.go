@@ -123,7 +123,7 @@ func fixed(is func(order.Entry) bool) func(Reader) func(order.Entry) bool {
 }
 
 // CancelOrder implements store.Orders.
-func (s *Ledger) CancelOrder(ctx context.Context, machine, id string, by machine.By, now time.Time) (*order.Order, error) {
+func (s *Ledger) CancelOrder(ctx context.Context, machine, id, code string, by machine.By, now time.Time) (*order.Order, error) {
 	return doFor(ctx, s, func(t *tx) (*order.Order, error) {
 		by, err := t.caller(by)
 		if err != nil {
@@ -140,7 +140,7 @@ func (s *Ledger) CancelOrder(ctx context.Context, machine, id string, by machine
 		if err := s.readBook(t).recall([]*order.Order{o}, now); err != nil {
 			return nil, err
 		}
-		events, err := o.Cancel(by, o.Silent(now, s.backend.Epoch().Opened), now)
+		events, err := o.Cancel(by, code, o.Silent(now, s.backend.Epoch().Opened), now)
 		if err != nil || len(events) == 0 {
 			return o, err
 		}

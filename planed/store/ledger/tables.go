@@ -56,12 +56,15 @@ const (
 
 	// A planed without events neither reads nor changes this.
 	Histories Table = "history" // machine ID, or planeHistory → history.Log
+
+	// A planed without wire.FeatureBases neither reads nor changes this.
+	VersionHealth Table = "version_health" // see healthPrefix, and machine ID → machine ID
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
 	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
-	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories}
+	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

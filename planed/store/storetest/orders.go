@@ -335,10 +335,10 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 			t.Errorf("%+v as %s: %q, want %q", c.filter, c.by.Person, got, c.want)
 		}
 	}
-	if _, err := s.CancelOrder(t.Context(), b.ID, "o3", Other, Base); !errors.Is(err, store.ErrNotFound) {
+	if _, err := s.CancelOrder(t.Context(), b.ID, "o3", "", Other, Base); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("unexpected result when another person cancels the order: %v", err)
 	}
-	if o, err := s.CancelOrder(t.Context(), b.ID, "o3", Member, Base); err != nil || o.State != wire.OrderCancelled {
+	if o, err := s.CancelOrder(t.Context(), b.ID, "o3", "", Member, Base); err != nil || o.State != wire.OrderCancelled {
 		t.Error(o, err)
 	}
 }

@@ -138,7 +138,7 @@ func machineFallsBackToGoodVersion(t *testing.T, f Fixture) { // R51
 	r.runs(early, "till2", 0)
 
 	r.publish(version("till", 4), Owner)
-	if _, err := r.s.CancelOrder(t.Context(), late.ID, "till4", Owner, r.now); err != nil {
+	if _, err := r.s.CancelOrder(t.Context(), late.ID, "till4", "", Owner, r.now); err != nil {
 		t.Fatal(err)
 	}
 	r.gets(late, "till2")

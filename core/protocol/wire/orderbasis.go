@@ -1,0 +1,40 @@
+package wire
+
+// OrderBasis has the facts from which fleet has decided on the order of a release. The plane keeps it with the order, so that
+// any later command can tell whether the order still applies. No machine gets it, and nobody signs it. It needs FeatureBases.
+type OrderBasis struct {
+	// Urgent means that the order is a rollback, or that a person has named the machine. OrderWaitsHealth never holds it.
+	Urgent bool `json:"urgent,omitempty"`
+	// Hotfix means that a person has overridden the machine's freeze.
+	Hotfix bool `json:"hotfix,omitempty"`
+	// SetUp means that the order is a part of the machine's first set-up.
+	SetUp bool `json:"set_up,omitempty"`
+	// WindowLabel is the value that the machine's label for windows had. OwnWindow means that the command had --window.
+	WindowLabel string `json:"window_label,omitempty"`
+	OwnWindow   bool   `json:"own_window,omitempty"`
+	// Entry is the order's OrderEach.Number. EntryLabel is KEY=VALUE if a label has chosen that entry.
+	Entry      int64  `json:"entry,omitempty"`
+	EntryLabel string `json:"entry_label,omitempty"`
+	// Author stands for the key that has written the work.
+	Author string `json:"author,omitempty"`
+}
+
+// maxBasisText limits the texts of an OrderBasis together, in bytes.
+const maxBasisText = 256
+
+// Fits reports whether b is nil or within its limit.
+func (b *OrderBasis) Fits() bool {
+	return b == nil || len(b.WindowLabel)+len(b.EntryLabel)+len(b.Author) <= maxBasisText
+}
+
+// OrderOutdated is the code of an order that fleet has cancelled because its OrderBasis has changed. A sync leaves such an
+// order again as soon as the machine should have it.
+const OrderOutdated = "outdated"
+
+// OrderWaitsHealth is a value of OrderRecord.WaitsFor: the check of the order's version fails on each machine that has it.
+const OrderWaitsHealth = "version_unhealthy"
+
+// OrderCancellation is the optional body of the request that cancels one order. A plane without FeatureBases ignores it.
+type OrderCancellation struct {
+	Outdated bool `json:"outdated,omitempty"` // the order gets the code OrderOutdated
+}
