@@ -15,7 +15,8 @@ import (
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/joinfiles"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -55,14 +56,14 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
 		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
 	}
-	f.Releases = []release.Summary{
-		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: release.CodeHeld}},
-		{Name: "open", Problem: &wire.ErrorDetail{Code: release.CodeUndecided},
+	f.Releases = []planner.Summary{
+		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: history.CodeHeld}},
+		{Name: "open", Problem: &wire.ErrorDetail{Code: history.CodeUndecided},
 			ProblemSteps: []remedy.Step{remedy.Remove("if it is not good", "order", "cancel", "dana:v2").Destroying("its orders")}},
-		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []release.MachineSummary{
-			{Name: "a", Remedy: release.RemedySync}, {Name: "b", Remedy: release.RemedyFailed}, {Name: "c", Remedy: release.RemedyBack},
-			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: release.RemedyAgain,
-				Back: &release.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
+		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []planner.MachineSummary{
+			{Name: "a", Remedy: planner.RemedySync}, {Name: "b", Remedy: planner.RemedyFailed}, {Name: "c", Remedy: planner.RemedyBack},
+			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: planner.RemedyAgain,
+				Back: &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
 	}
 	return f
 }
@@ -239,7 +240,7 @@ func TestFailedSyncOfOlderFleetIsOfferedSync(t *testing.T) {
 }
 
 func TestOtherProblemDoesNotHideThatReleaseIsHeld(t *testing.T) {
-	f := advice.Facts{Releases: []release.Summary{{Name: "till", Held: "v2 is held", Problem: &wire.ErrorDetail{Code: release.CodeUndecided}}}}
+	f := advice.Facts{Releases: []planner.Summary{{Name: "till", Held: "v2 is held", Problem: &wire.ErrorDetail{Code: history.CodeUndecided}}}}
 	if text := fmt.Sprint(f.Items()); !strings.Contains(text, "v2 is held") {
 		t.Error(text)
 	}

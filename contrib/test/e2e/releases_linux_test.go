@@ -11,7 +11,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/system/rmtree"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 func TestReleasesGuideWorks(t *testing.T) { // R51, R53
@@ -126,16 +126,16 @@ func (s *shops) types(on *world, heading string, exit int) string {
 	return r.out + r.err
 }
 
-func (s *shops) till() release.Summary {
+func (s *shops) till() planner.Summary {
 	s.t.Helper()
-	var doc struct{ Releases []release.Summary }
+	var doc struct{ Releases []planner.Summary }
 	if err := json.Unmarshal([]byte(s.mo.must("fleet", "release", "ls", "till", "--json")), &doc); err != nil || len(doc.Releases) != 1 {
 		s.t.Fatal(doc, err)
 	}
 	return doc.Releases[0]
 }
 
-func (s *shops) awaitTill(good string, counts release.Counts) {
+func (s *shops) awaitTill(good string, counts planner.Counts) {
 	s.t.Helper()
 	s.poll("the release", func() error {
 		if got := s.till(); got.Good == nil || got.Good.Version != good || got.Counts != counts {
@@ -172,7 +172,7 @@ func (s *shops) letsJobPublish() {
 }
 
 func (s *shops) publishesWhileKioskSleeps() {
-	s.awaitTill("v1", release.Counts{Current: 2})
+	s.awaitTill("v1", planner.Counts{Current: 2})
 	s.letsJobPublish()
 	if err := s.far.PowerOff(s.t.Context()); err != nil {
 		s.t.Fatal(err)
@@ -181,14 +181,14 @@ func (s *shops) publishesWhileKioskSleeps() {
 
 	s.jobPublishes("v2", 0, 0)
 	s.ci.showsSoon("till=v2", "release", "ls")
-	s.awaitTill("v2", release.Counts{Current: 1, Behind: 1})
+	s.awaitTill("v2", planner.Counts{Current: 1, Behind: 1})
 	s.ci.showsSoon("v2", "ls", "--count-by", "release.till")
 	if out := s.jobPublishes("v3", 1, 3); !strings.Contains(out, "till=v3 has failed; machines that return or come later get v2") {
 		s.t.Errorf("the job does not learn what has become of v3: %s", out)
 	}
 	s.wantTill("kiosk-1", "v1", "v3", "v2")
 	s.jobPublishes("v4", 0, 0)
-	s.awaitTill("v4", release.Counts{Current: 1, Behind: 1})
+	s.awaitTill("v4", planner.Counts{Current: 1, Behind: 1})
 
 	s.ci.fails(9, "cannot publish", "run", "-l", "role=kiosk", "--release", "till=v5", "--", "id")
 	s.ci.fails(9, "cannot publish", "run", "-l", "role=kiosk", "--release", "other=v1", "--script", s.dir+"/deploy.sh")
@@ -197,7 +197,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 	if err := s.far.Start(s.t.Context()); err != nil {
 		s.t.Fatal(err)
 	}
-	s.awaitTill("v4", release.Counts{Current: 2})
+	s.awaitTill("v4", planner.Counts{Current: 2})
 	s.wantTill("kiosk-2", "v1", "v4")
 }
 
@@ -212,10 +212,10 @@ func (s *shops) admitsWithoutFirstPerson() {
 	}
 	s.joins("kiosk-3")
 	s.wantTill("kiosk-3", "v4")
-	s.awaitTill("v4", release.Counts{Current: 3})
+	s.awaitTill("v4", planner.Counts{Current: 3})
 
 	s.jobPublishes("v5", 0, 0) // no member has seen the machine's own address yet
-	s.awaitTill("v5", release.Counts{Current: 3})
+	s.awaitTill("v5", planner.Counts{Current: 3})
 }
 
 // planeMovesNothing gives the office a kiosk's label and name, but only at the plane.
@@ -234,7 +234,7 @@ func (s *shops) planeMovesNothing() {
 
 func (s *shops) goesBack() {
 	s.types(s.mo.world, "Roll back", 0)
-	s.awaitTill("v4", release.Counts{Current: 3})
+	s.awaitTill("v4", planner.Counts{Current: 3})
 	s.wantTill("kiosk-2", "v1", "v4", "v5", "v4")
 	s.nothing(s.near, "office", "ls -d ~/till 2>/dev/null || true")
 }

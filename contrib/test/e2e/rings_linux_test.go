@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 // TestPilotsPromotionAndNewSecret has the pilot kiosk-1, the laptop kiosk-2, and kiosk-3, which is flashed during the pilot.
@@ -41,13 +41,13 @@ func TestPilotsPromotionAndNewSecret(t *testing.T) { // R51, R53
 	now := time.Now().UTC()
 	s.page = strings.ReplaceAll(s.page, "02:00-04:00", now.Add(-3*time.Hour).Format("15:04-")+now.Add(3*time.Hour).Format("15:04"))
 	s.types(w, "Promote a version", 0)
-	s.awaitTill("v2", release.Counts{Current: 2, Behind: 1})
+	s.awaitTill("v2", planner.Counts{Current: 2, Behind: 1})
 	s.wantTill("kiosk-3", "v1", "v2")
 
 	s.saveScript("secrets/kiosk-3", "changed\n")
 	s.types(w, "Change one machine's secret", 0)
 	s.nothing(s.near, "kiosk-3", "grep -qx changed ~/till/current/secret || echo the old secret")
-	s.awaitTill("v2", release.Counts{Current: 2, Behind: 1})
+	s.awaitTill("v2", planner.Counts{Current: 2, Behind: 1})
 
 	s.keepsVersionOfJob()
 	s.laptopCatchesUpInWindow()

@@ -14,6 +14,8 @@ var unreachable = []struct {
 	{"core/workstation/batch", []string{"core/command"}},
 	{"core/workstation/operator", []string{"core/command"}},
 	{"core/workstation/release", []string{"core/command"}},
+	{"core/workstation/release/planner", []string{"core/client/planeclient", "core/workstation/operator", "core/workstation/release/storage"}},
+	{"core/workstation/release/storage", []string{"core/workstation/release/planner"}},
 	{"core/workstation/team", []string{"core/command"}},
 }
 

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
@@ -104,7 +104,7 @@ type overviewDoc struct {
 	Attention []advice.Item `json:"attention"`
 	team.Remains
 	Depot    *depot.Usage      `json:"depot,omitempty"`
-	Releases *release.Concerns `json:"releases,omitempty"`
+	Releases *planner.Concerns `json:"releases,omitempty"`
 	// WaitingCopies counts the copies of images that wait for approval.
 	WaitingCopies int `json:"waiting_copies,omitempty"`
 	// Outdated has the images and admissions with a former gate token, URL or root.
@@ -126,7 +126,7 @@ func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error 
 	}
 	items := s.Items()
 	if c.WantsJSON() {
-		doc := overviewDoc{Overview: s.Overview, Attention: items, Depot: s.Usage, Releases: release.ConcernsOf(s.Releases, s.ReleasesErr),
+		doc := overviewDoc{Overview: s.Overview, Attention: items, Depot: s.Usage, Releases: planner.ConcernsOf(s.Releases, s.ReleasesErr),
 			WaitingCopies: s.WaitingCopies, Outdated: s.Outdated}
 		if s.Team != nil {
 			doc.Remains = s.Team.Remains

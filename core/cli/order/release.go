@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
@@ -113,7 +114,7 @@ func endDryRun(ctx context.Context, c *command.Call, selection *fanout.Selection
 		return releasing.Foretell(plan)
 	}
 	var machines []lookup.Machine
-	outcomes := map[string]release.Outcome{}
+	outcomes := map[string]planner.Outcome{}
 	for _, o := range plan.Outcomes {
 		if !o.Outside {
 			machines = append(machines, lookup.Machine{ID: o.ID, Name: o.Name})
@@ -129,9 +130,9 @@ func endDryRun(ctx context.Context, c *command.Call, selection *fanout.Selection
 	return selection.Each(ctx, c, machines, preview, nil)
 }
 
-func previewOf(name string, o release.Outcome) fanout.Outcome {
+func previewOf(name string, o planner.Outcome) fanout.Outcome {
 	result := fanout.Outcome{Words: string(o.Action)}
-	if o.Action == release.Installs {
+	if o.Action == planner.Installs {
 		result.Words = "would " + runSpec.Does
 		result.Changes = []wire.FieldChange{{Field: "release." + name, From: o.From, To: o.To}}
 	}
@@ -151,7 +152,7 @@ func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client,
 	if err != nil {
 		return err
 	}
-	sent, err := book.Retry(ctx, named, release.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
+	sent, err := book.Retry(ctx, named, planner.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 type backOptions struct {
@@ -62,14 +63,14 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 	}
 }
 
-func (opts *backOptions) choose(r *release.Release, typed *release.Selection) (release.Rollback, error) {
+func (opts *backOptions) choose(r *history.Release, typed *history.Selection) (planner.Rollback, error) {
 	switch {
 	case opts.to == "":
-		return r.ChooseRollback(typed)
+		return planner.ChooseRollback(r, typed)
 	case typed == nil:
-		return release.Rollback{}, fault.Usagef("--to needs MACHINE, --selector or --all")
+		return planner.Rollback{}, fault.Usagef("--to needs MACHINE, --selector or --all")
 	}
-	return r.ChooseRollbackTo(opts.to, *typed)
+	return planner.ChooseRollbackTo(r, opts.to, *typed)
 }
 
 func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) error {

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
 )
 
 type getOptions struct {
@@ -49,7 +50,7 @@ fleet writes no variables and no input. The command needs a full member.`,
 	}
 }
 
-func runGet(ctx context.Context, c *command.Call, book *release.Book, r *release.Release, version string, opts *getOptions) error {
+func runGet(ctx context.Context, c *command.Call, book *release.Book, r *history.Release, version string, opts *getOptions) error {
 	if err := r.CheckExists(); err != nil {
 		return err
 	}

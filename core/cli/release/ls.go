@@ -13,7 +13,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -22,7 +23,7 @@ const schemaReleases = "fleet.releases/v1"
 
 type listDoc struct {
 	Schema   string            `json:"schema"`
-	Releases []release.Summary `json:"releases"`
+	Releases []planner.Summary `json:"releases"`
 }
 
 func lsCommand(via reach.Reach) *command.Command {
@@ -87,18 +88,18 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 	return err
 }
 
-func releaseTable(list []release.Summary) *screen.Grid {
+func releaseTable(list []planner.Summary) *screen.Grid {
 	table := &screen.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
 	switch {
-	case slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Frozen > 0 }):
+	case slices.ContainsFunc(list, func(r planner.Summary) bool { return r.Counts.Frozen > 0 }):
 		table.Head = append(table.Head, "AHEAD", "FROZEN")
-	case slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Ahead > 0 }):
+	case slices.ContainsFunc(list, func(r planner.Summary) bool { return r.Counts.Ahead > 0 }):
 		table.Head = append(table.Head, "AHEAD")
 	}
 	for _, r := range list {
 		rings := r.Rings
-		if len(rings) == 0 || r.Unselected != (release.Counts{}) {
-			rings = append(slices.Clip(rings), release.Ring{Counts: r.Unselected})
+		if len(rings) == 0 || r.Unselected != (planner.Counts{}) {
+			rings = append(slices.Clip(rings), planner.Ring{Counts: r.Unselected})
 		}
 		for _, ring := range rings {
 			table.Add(ringRow(r.Name, ring)[:len(table.Head)]...)
@@ -107,9 +108,9 @@ func releaseTable(list []release.Summary) *screen.Grid {
 	return table
 }
 
-func ringRow(name string, ring release.Ring) []screen.Cell {
+func ringRow(name string, ring planner.Ring) []screen.Cell {
 	good, machines := "-", "-"
-	if ring.State == release.Good {
+	if ring.State == history.Good {
 		good = ring.Version
 	}
 	if ring.For != nil {
@@ -129,7 +130,7 @@ func count(n int, shade screen.Shade) screen.Cell {
 
 var shades = map[string]screen.Shade{standing.Current: screen.Good, standing.Behind: screen.Warning, standing.Ahead: screen.Warning, standing.Failed: screen.Bad, standing.Unhealthy: screen.Bad}
 
-func machineTable(r release.Summary) *screen.Grid {
+func machineTable(r planner.Summary) *screen.Grid {
 	table := &screen.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
 	for _, m := range r.Machines {
 		has := "-"
@@ -143,9 +144,9 @@ func machineTable(r release.Summary) *screen.Grid {
 }
 
 // printRemarks says what needs attention in a release, and what to do about it.
-func printRemarks(c *command.Call, caller advice.Caller, r release.Summary, withMachines bool) {
+func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, withMachines bool) {
 	var lines []string
-	if v := r.Latest; v != nil && v.State != release.Good {
+	if v := r.Latest; v != nil && v.State != history.Good {
 		what := r.Name + "=" + v.Version + " of " + v.SignedBy
 		if v.Promoted {
 			what = "the promotion of " + r.Name + "=" + v.Version + " by " + v.SignedBy
@@ -153,7 +154,7 @@ func printRemarks(c *command.Call, caller advice.Caller, r release.Summary, with
 		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
 			what += " for " + v.For.String()
 		}
-		lines = append(lines, view.Clean(what+" "+release.StateWords(v.State)+whereToLook(v)))
+		lines = append(lines, view.Clean(what+" "+history.StateWords(v.State)+whereToLook(v)))
 	}
 	for _, g := range groupMachines(r) {
 		if withMachines {
@@ -173,7 +174,7 @@ func printRemarks(c *command.Call, caller advice.Caller, r release.Summary, with
 }
 
 // versionsInUse names the machines of each version that the table does not show.
-func versionsInUse(r release.Summary) (lines []string) {
+func versionsInUse(r planner.Summary) (lines []string) {
 	names := map[string][]string{}
 	for _, m := range r.Machines {
 		if m.Version != "" && m.Version != m.Target {
@@ -187,18 +188,18 @@ func versionsInUse(r release.Summary) (lines []string) {
 }
 
 // whereToLook ends the sentence about a version that is not good.
-func whereToLook(v *release.VersionSummary) string {
+func whereToLook(v *planner.VersionSummary) string {
 	switch {
 	case v.Batch != "":
 		return ": " + command.Quote("fleet", "order", "show", v.Batch)
-	case v.State == release.Unproven:
+	case v.State == history.Unproven:
 		return ", and the plane has no orders for it; repeat the command that has published it"
 	}
 	return ""
 }
 
 // remedies renders the overview's advice for a release, without the step that leads to this command.
-func remedies(caller advice.Caller, r release.Summary) (lines []string) {
+func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
 	self := remedy.Look("", "release", "ls", r.Name)
 	for _, item := range advice.ForRelease(caller, r) {
 		item.Steps = slices.DeleteFunc(item.Steps, func(s remedy.Step) bool { return s == self })
@@ -215,7 +216,7 @@ type group struct {
 }
 
 // groupMachines returns the machines that are not current, by state and cause.
-func groupMachines(r release.Summary) (groups []group) {
+func groupMachines(r planner.Summary) (groups []group) {
 	index := map[string]int{}
 	for _, m := range r.Machines {
 		if m.State == standing.Current && m.Why == "" {

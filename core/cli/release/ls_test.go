@@ -7,17 +7,18 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 func TestUnhealthyVersionNamesRollback(t *testing.T) {
-	v3 := &release.VersionSummary{Version: "v3", State: release.Good}
-	r := release.Summary{Name: "till", Latest: v3, Good: v3, BackTo: "v2", Counts: release.Counts{Current: 2}}
+	v3 := &planner.VersionSummary{Version: "v3", State: history.Good}
+	r := planner.Summary{Name: "till", Latest: v3, Good: v3, BackTo: "v2", Counts: planner.Counts{Current: 2}}
 	if got := remedies(advice.Caller{Role: wire.RoleOwner}, r); got != nil {
 		t.Errorf("want no remedy for healthy machines, got %q", got)
 	}
-	back := &release.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
-	r.Machines = []release.MachineSummary{{Name: "k1", State: standing.Unhealthy, Version: "v3", Remedy: release.RemedyAgain, Back: back}}
+	back := &planner.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
+	r.Machines = []planner.MachineSummary{{Name: "k1", State: standing.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Back: back}}
 	if got, want := remedies(advice.Caller{Role: wire.RoleOwner}, r), []string{"k1 is unhealthy", "    to install till once more: fleet release sync till --again k1", "    if the version is the cause, return k1, k2 from v3 to v2: fleet release back till --all"}; !slices.Equal(got, want) {
 		t.Errorf("want %q, got %q", want, got)
 	}

@@ -15,6 +15,8 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 type promoteOptions struct {
@@ -66,12 +68,12 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 	}
 }
 
-func runPromote(ctx context.Context, c *command.Call, o opened, r *release.Release, version string, opts *promoteOptions) error {
+func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Release, version string, opts *promoteOptions) error {
 	typed, err := opts.selection(c.Args[1:])
 	if err := cmp.Or(err, r.CheckExists()); err != nil {
 		return err
 	}
-	promotion, err := r.ChoosePromotion(version, typed)
+	promotion, err := planner.ChoosePromotion(r, version, typed)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -22,7 +23,7 @@ type changeDoc struct {
 	Schema string `json:"schema"`
 	wire.ReleaseMark
 	DryRun bool             `json:"dry_run,omitempty"`
-	Plan   []release.Change `json:"plan,omitempty"` // only in a dry run
+	Plan   []planner.Change `json:"plan,omitempty"` // only in a dry run
 }
 
 func newChangeDoc(mark wire.ReleaseMark) changeDoc {
@@ -60,7 +61,7 @@ installed stays. fleet does not wait for the machines.`,
 
 func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
 	r := book.Release(opts.name)
-	if err := r.CheckRemovable(); err != nil {
+	if err := planner.CheckRemovable(r); err != nil {
 		return err
 	}
 	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Forget %s with all its versions, files and entries (yes/no)? ", r.Name)); err != nil {

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
 )
 
 // selectOptions holds the flags with which fleet release promote and back select machines.
@@ -25,7 +25,7 @@ func (o *selectOptions) flags() command.Flags {
 }
 
 // selection returns nil if neither the flags nor the MACHINE arguments select anything.
-func (o *selectOptions) selection(words []string) (_ *release.Selection, err error) {
+func (o *selectOptions) selection(words []string) (_ *history.Selection, err error) {
 	selects := o.all || len(o.labels) > 0
 	switch {
 	case slices.ContainsFunc(o.labels, func(text string) bool { return strings.TrimSpace(text) == "" }):
@@ -37,7 +37,7 @@ func (o *selectOptions) selection(words []string) (_ *release.Selection, err err
 	case !selects && len(words) == 0:
 		return nil, nil
 	}
-	s := &release.Selection{Selector: strings.Join(o.labels, ",")}
+	s := &history.Selection{Selector: strings.Join(o.labels, ",")}
 	if s.Names, err = expandNames(words); err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 )
@@ -27,7 +29,7 @@ type syncDoc struct {
 
 type syncPlan struct {
 	Release string           `json:"release"`
-	Plan    []release.Change `json:"plan"`
+	Plan    []planner.Change `json:"plan"`
 }
 
 type syncOptions struct {
@@ -114,7 +116,7 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	if err != nil {
 		return err
 	}
-	opts.Again = &release.Selection{Names: scope.Names, Selector: scope.Selector}
+	opts.Again = &history.Selection{Names: scope.Names, Selector: scope.Selector}
 	return nil
 }
 
@@ -126,7 +128,7 @@ func runSync(ctx context.Context, c *command.Call, client *ordering.Client, opts
 		return err
 	}
 	var plans []syncPlan
-	opts.Show = func(plan *release.Plan) {
+	opts.Show = func(plan *planner.Preview) {
 		releasing.ShowSync(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}

@@ -131,7 +131,7 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if r.accepts(riskLostChange) {
 		return r.replaceLostList(ctx)
 	}
-	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), operator.PullHint))...).AddSteps(r.passOn())
+	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), view.PullHint))...).AddSteps(r.passOn())
 	// fleet team merge is no remedy: it fetches the list without the team's new key, and the depot's directory then stays locked.
 	for _, limit := range r.limitsOfReplacement() {
 		refusal = refusal.AddSteps(remedy.Look(limit))

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
@@ -21,7 +22,7 @@ import (
 
 // leftWork is what the removed keys have written, and machines still have or await.
 type leftWork struct {
-	versions         []release.Authored
+	versions         []history.Authored
 	waiting, running []wire.OrderRecord
 }
 
@@ -159,7 +160,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work left
 	}
 	var releases []string
 	for _, v := range work.versions {
-		if slices.ContainsFunc(held, func(h release.Authored) bool { return h.Version == v.Version }) {
+		if slices.ContainsFunc(held, func(h history.Authored) bool { return h.Version == v.Version }) {
 			releases = append(releases, v.Version.Name)
 		} else {
 			c.Notef("kept %s=%s, with you as the author", v.Version.Name, v.Version.Version)
@@ -181,7 +182,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work left
 }
 
 // keepVersions returns the versions that still rely on the keys afterwards.
-func (r *removeOptions) keepVersions(ctx context.Context, c *command.Call, keys []string) ([]release.Authored, error) {
+func (r *removeOptions) keepVersions(ctx context.Context, c *command.Call, keys []string) ([]history.Authored, error) {
 	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return nil, err

@@ -56,7 +56,7 @@ func printChain(c *command.Call, v *teamdir.View, isLimited bool) {
 // printDisputes says where the plane and the entries disagree.
 func printDisputes(c *command.Call, found team.Remains) {
 	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
-		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", operator.PullHint)
+		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", view.PullHint)
 	}
 	for _, d := range found.LabelDisputes {
 		c.Stdout.Printf("  %s: if the plane is right: %s\n", d.Name, d.AcceptPlane())

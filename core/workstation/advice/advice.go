@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 // Item is one thing that needs attention.
@@ -41,7 +41,7 @@ type Facts struct {
 	Usage         *depot.Usage
 	Team          *Team // nil without a team
 	LacksTeam     bool  // the machines follow a team that this computer does not have
-	Releases      []release.Summary
+	Releases      []planner.Summary
 	ReleasesErr   error
 	Outdated      joinfiles.Names
 	ImageBuild    *operator.ImageBuild // of the first outdated image, or nil

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -219,7 +219,7 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 		steps = append(steps, remedy.Look("to see which check", "show", m.arg))
 	}
 	for _, r := range f.Releases {
-		i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool { return in.ID == m.ID && isUnhealthy(in) })
+		i := slices.IndexFunc(r.Machines, func(in planner.MachineSummary) bool { return in.ID == m.ID && isUnhealthy(in) })
 		if i < 0 {
 			continue
 		}
@@ -235,11 +235,11 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 	return append(steps, remedy.Fix("fix the fault that the check reports; the warning ends when the check passes").By(m.who))
 }
 
-func isUnhealthy(m release.MachineSummary) bool { return m.State == standing.Unhealthy || m.FailsCheck }
+func isUnhealthy(m planner.MachineSummary) bool { return m.State == standing.Unhealthy || m.FailsCheck }
 
 // unhealthyIn returns the steps for a machine that fails the check of one release. "complete" means that no other step
 // helps until these steps are done.
-func (f *Facts) unhealthyIn(r release.Summary, in release.MachineSummary, m subject) (steps []remedy.Step, complete bool) {
+func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subject) (steps []remedy.Step, complete bool) {
 	member := f.Caller.member()
 	lost := "the depot has lost this machine's version of " + r.Name
 	switch {
@@ -260,7 +260,7 @@ func (f *Facts) unhealthyIn(r release.Summary, in release.MachineSummary, m subj
 		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").By(member))
 	case in.CheckStopped:
 		return append(steps, remedy.Fix("the check of "+r.Name+" has stopped; to start it", "release", "sync", r.Name).By(m.who)), true
-	case in.Remedy == release.RemedyAgain:
+	case in.Remedy == planner.RemedyAgain:
 		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).By(m.who))
 	}
 	if in.Back != nil {
@@ -270,7 +270,7 @@ func (f *Facts) unhealthyIn(r release.Summary, in release.MachineSummary, m subj
 }
 
 // lacksEntry reports whether a machine refuses every new version until a member gives its entry again.
-func lacksEntry(m release.MachineSummary) bool { return m.Remedy == release.RemedyEach }
+func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.RemedyEach }
 
 func (f *Facts) keptFromDepot(m subject) []remedy.Step {
 	return []remedy.Step{remedy.Fix("allow connections to the depot's host and port").By("the administrator of " + m.arg + "'s proxy"),

@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -71,8 +72,8 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		show.Text += fmt.Sprintf("; %d of them only lack files of --fetch, which a retry does not bring", b.LackFiles)
 	}
 	retry := remedy.Fix("once the cause is gone", "order", "retry", name).By(f.Caller.member())
-	isLatest := func(r release.Summary) bool {
-		return r.Problem == nil && r.Latest != nil && r.Latest.State != release.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
+	isLatest := func(r planner.Summary) bool {
+		return r.Problem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
 	switch {
 	case b.Retrying == b.Count:

@@ -12,6 +12,8 @@ import (
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 func (f *Facts) releases() (items []Item) {
@@ -24,7 +26,7 @@ func (f *Facts) releases() (items []Item) {
 	return items
 }
 
-func (f *Facts) release(r release.Summary) []Item {
+func (f *Facts) release(r planner.Summary) []Item {
 	if r.Problem != nil {
 		return []Item{f.stoppedRelease(r)}
 	}
@@ -32,7 +34,7 @@ func (f *Facts) release(r release.Summary) []Item {
 }
 
 // ForRelease returns the items of one release, with the same steps as the overview gives this caller.
-func ForRelease(caller Caller, r release.Summary) []Item {
+func ForRelease(caller Caller, r planner.Summary) []Item {
 	f := &Facts{Caller: caller}
 	items := f.release(r)
 	if i := slices.IndexFunc(r.Machines, isUnhealthy); i >= 0 && r.Problem == nil {
@@ -44,9 +46,9 @@ func ForRelease(caller Caller, r release.Summary) []Item {
 }
 
 // untried returns an item for each unproven version that is the only version of some machines, unless one is about to try it.
-func (f *Facts) untried(r release.Summary) (items []Item) {
+func (f *Facts) untried(r planner.Summary) (items []Item) {
 	for _, ring := range r.Rings {
-		if ring.State != release.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
+		if ring.State != history.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
 			continue
 		}
 		it := item("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
@@ -71,10 +73,10 @@ func (f *Facts) failure(kind, what string, err error, again ...string) Item {
 	return it
 }
 
-func (f *Facts) stoppedRelease(r release.Summary) Item {
+func (f *Facts) stoppedRelease(r planner.Summary) Item {
 	it := item("release_stopped", "no machine catches up with "+r.Name, remedy.Look("", "release", "ls", r.Name), remedy.Look(r.Problem.Message))
 	who := f.Caller.member()
-	if r.Problem.Code == release.CodeHeld {
+	if r.Problem.Code == history.CodeHeld {
 		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).By(f.Caller.admin()))
 		if r.BackTo != "" {
 			it.Steps = append(it.Steps, remedy.Fix("or return its machines to "+r.BackTo, "release", "back", r.Name).By(who))
@@ -94,12 +96,12 @@ func (f *Facts) stoppedRelease(r release.Summary) Item {
 
 // offVersion returns the items for the machines that are not at their good version, and have no order on its way. Nobody can
 // dismiss them.
-func (f *Facts) offVersion(r release.Summary) (items []Item) {
+func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	byRemedy := map[string][]string{}
-	var hindered []release.MachineSummary
+	var hindered []planner.MachineSummary
 	for _, m := range r.Machines {
 		switch {
-		case m.State == standing.Unhealthy && m.Remedy != release.RemedyEach: // the plane reports a failing check
+		case m.State == standing.Unhealthy && m.Remedy != planner.RemedyEach: // the plane reports a failing check
 		case m.Obstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
 		case m.Obstacle.Code != release.CodeUnjoined: // the plane reports a machine that has never checked
@@ -110,7 +112,7 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	show := remedy.Look("", "release", "ls", r.Name)
 	publish := remedy.Fix("or publish a new version of " + r.Name).By(who)
 	// A sync with --each refuses to change lost entries, and any sync fails while a machine is hindered.
-	if names := byRemedy[release.RemedyEach]; names != nil {
+	if names := byRemedy[planner.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
 			remedy.Fix("the depot may have lost their files of --each; run "+again+" with --each and the directory that has them").By(who)))
@@ -122,10 +124,10 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	if len(hindered) > 0 {
 		items = append(items, f.hindered(r.Name, hindered))
 	}
-	if names := byRemedy[release.RemedySync]; names != nil {
+	if names := byRemedy[planner.RemedySync]; names != nil {
 		items = append(items, about("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).By(who)))
 	}
-	if names := byRemedy[release.RemedyFailed]; names != nil {
+	if names := byRemedy[planner.RemedyFailed]; names != nil {
 		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
 			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").By(who), publish))
 	}
@@ -137,13 +139,13 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also ends this warning").By(who))
 		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
-	if names := byRemedy[release.RemedyBack]; names != nil {
+	if names := byRemedy[planner.RemedyBack]; names != nil {
 		back := remedy.Fix("to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
 		if r.BackArgs == nil {
 			back = remedy.Fix("publish a new version of " + r.Name + ", because no earlier version can be restored")
 		}
 		steps := []remedy.Step{show}
-		if i := slices.IndexFunc(r.Machines, func(m release.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
+		if i := slices.IndexFunc(r.Machines, func(m planner.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
 			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).By(who))
 		}
 		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.By(who))...))
@@ -152,7 +154,7 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 }
 
 // hindered returns the item for machines to which a sync cannot give their version, with the steps for the first one.
-func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
+func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
 	var names []string
 	for _, m := range machines {
 		names = append(names, m.Name)
@@ -177,8 +179,8 @@ func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
 
 // emptyUntilWindow returns an item for the machines that have no version until a window opens, such as a disk that was
 // flashed in the morning.
-func (f *Facts) emptyUntilWindow(r release.Summary) []Item {
-	var empty []release.MachineSummary
+func (f *Facts) emptyUntilWindow(r planner.Summary) []Item {
+	var empty []planner.MachineSummary
 	var names []string
 	for _, m := range r.Machines {
 		if m.Windowed != nil && m.Version == "" && m.Target != "" && m.Presence == wire.Present {
@@ -194,7 +196,7 @@ func (f *Facts) emptyUntilWindow(r release.Summary) []Item {
 }
 
 // stepBeforeWindow returns the step for machines that cannot wait for the window of their orders. Its text fits the first one.
-func (f *Facts) stepBeforeWindow(name string, machines ...release.MachineSummary) remedy.Step {
+func (f *Facts) stepBeforeWindow(name string, machines ...planner.MachineSummary) remedy.Step {
 	first := machines[0]
 	text := fmt.Sprintf("to install %s now, outside its window %s", first.Windowed.Release.Version, first.Windowed.Window)
 	if first.Version == first.Target {

@@ -193,7 +193,7 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	if c.Plane.Membership().FollowsDepot() { // the depot can withhold a removal, so any machine's report counts
 		err = c.Plane.Lists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
 	} else if err = c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
-		err = fmt.Errorf("%w; %s", err, operator.PullHint)
+		err = fmt.Errorf("%w; %s", err, view.PullHint)
 	}
 	if err != nil {
 		c.lacksList = true

@@ -32,7 +32,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // DefaultParallel is the default value for --parallel.
@@ -148,7 +148,7 @@ func NoDestination(c *command.Call, m lookup.Machine) error {
 	if p, err := factory.Of(c).Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
-		hint = operator.PullHint + "\n" + hint
+		hint = view.PullHint + "\n" + hint
 	}
 	if instead := withoutSSHHint(c, name); instead != "" {
 		hint += "\nwithout SSH: " + instead

@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // Files in the state directory. They belong to the computer and not to a plane, because no plane knows of a depot.
@@ -153,9 +154,9 @@ func DepotFault(err error) error {
 	case errors.As(err, new(*fault.Error)):
 		return err
 	case errors.Is(err, depot.ErrPin):
-		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", PullHint)
+		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", view.PullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
-		return fault.Of(err).WithHint(PullHint)
+		return fault.Of(err).WithHint(view.PullHint)
 	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories), errors.Is(err, depot.ErrNoOwnTeams):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):

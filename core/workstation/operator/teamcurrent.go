@@ -14,13 +14,11 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
 )
 
-// PullHint is the first remedy for each error that an old checkout can cause.
-const PullHint = "if your team's directory is in git, pull it first"
-
-// PullStep is PullHint as a step.
-var PullStep = remedy.Fix(PullHint)
+// PullStep is view.PullHint as a step.
+var PullStep = remedy.Fix(view.PullHint)
 
 // CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later
 // list than the depot has brought. The caller must then sign no version, and no colleague's work.

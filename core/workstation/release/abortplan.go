@@ -6,26 +6,28 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// planAbort plans a rollback for which canAbort is true.
-func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window) (*Plan, error) {
-	planned := r.toRollBack(rollback)
+// planAbort plans a rollback for which CanAbort is true.
+func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+	planned := planner.ToRollBack(r, rollback)
 	orders, err := b.planReturnOf(ctx, r, rollback, window, planned)
 	if err != nil {
 		return nil, err
 	}
-	plan := &Plan{Version: orders.Version, For: orders.For, Restores: orders.Restores, Outcomes: orders.Outcomes, Warnings: orders.Warnings}
-	if r.isRolledBack(rollback.from) {
-		plan.Warnings = append(plan.Warnings, rollback.from.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
+	plan := &Plan{Preview: planner.Preview{Version: orders.Version, For: orders.For, Restores: orders.Restores, Outcomes: orders.Outcomes, Warnings: orders.Warnings}}
+	if planner.IsRolledBack(r, rollback.From) {
+		plan.Warnings = append(plan.Warnings, rollback.From.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
 	}
-	for _, m := range plan.unlisted(r.machinesOf(rollback.For)) {
-		plan.addCancellations(m, m.waitingForVersion(rollback.from))
+	for _, m := range plan.Unlisted(r.MachinesOf(rollback.For)) {
+		plan.AddCancellations(m, planner.WaitingForVersion(m, rollback.From))
 	}
-	for _, m := range plan.unlisted(r.machinesOf(rollback.For)) {
-		if m.isFrozen(r.Name) {
-			plan.add(m, Outcome{Effect: frozenEffect(m, r.Name)})
+	for _, m := range plan.Unlisted(r.MachinesOf(rollback.For)) {
+		if m.IsFrozen(r.Name) {
+			plan.Add(m, planner.Outcome{Effect: planner.FrozenEffect(m, r.Name)})
 		}
 	}
 	plan.apply = func(ctx context.Context) (Sent, error) {
@@ -35,11 +37,11 @@ func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, win
 		if err := b.rereadOrders(ctx, r); err != nil {
 			return Sent{}, err
 		}
-		late := keep(r.toRollBack(rollback), func(m *machine) bool { return !slices.Contains(planned, m) })
+		late := history.Filter(planner.ToRollBack(r, rollback), func(m *history.Machine) bool { return !slices.Contains(planned, m) })
 		if len(late) == 0 {
 			return orders.Apply(ctx)
 		}
-		b.client.Progress.Notef("fleet: these machines have just begun %s, and go back too: %s", rollback.from.Mark(), view.Names(labelsOf(late)))
+		b.client.Progress.Notef("fleet: these machines have just begun %s, and go back too: %s", rollback.From.Mark(), view.Names(history.NamesOf(late)))
 		more, err := b.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return Sent{}, err
@@ -50,7 +52,7 @@ func (b *Book) planAbort(ctx context.Context, r *Release, rollback Rollback, win
 }
 
 // planAbortAndReturn ends the bad version as planAbort does, but spares no machine.
-func (b *Book) planAbortAndReturn(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window) (*Plan, error) {
+func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
 	plan, err := b.planReturn(ctx, r, rollback, window, 0)
 	if err != nil {
 		return nil, err
@@ -66,18 +68,18 @@ func (b *Book) planAbortAndReturn(ctx context.Context, r *Release, rollback Roll
 }
 
 // planReturnOf is planReturn for some of the rollback's machines.
-func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, window orderspec.Window, machines []*machine) (*Plan, error) {
+func (b *Book) planReturnOf(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window, machines []*history.Machine) (*Plan, error) {
 	if len(machines) == 0 {
 		return emptyPlan(rollback.To.Mark()), nil
 	}
 	var aborts int64
-	if r.coversRing(rollback) {
-		aborts = rollback.from.Number
+	if planner.CoversRing(r, rollback) {
+		aborts = rollback.From.Number
 	}
-	sparesSome := len(machines) < len(r.machinesOf(rollback.For))
+	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
-		rollback.For = rollback.For.limitedTo(machines)
-		if own, err := r.before(rollback.from, machines); err == nil && !rollback.exact { // the spared machines may have an earlier version
+		rollback.For = rollback.For.LimitedTo(machines)
+		if own, err := planner.VersionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // the spared machines may have an earlier version
 			rollback.To = own
 		}
 	}
@@ -85,9 +87,9 @@ func (b *Book) planReturnOf(ctx context.Context, r *Release, rollback Rollback, 
 }
 
 // stopRollout makes sure that no further machine of a rollback begins the bad version.
-func (b *Book) stopRollout(ctx context.Context, r *Release, rollback Rollback) error {
-	bad := rollback.from
-	if bad.hasEnded() || r.coversRing(rollback) {
+func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
+	bad := rollback.From
+	if bad.HasEnded() || planner.CoversRing(r, rollback) {
 		if err := b.endVersion(ctx, r, bad); err != nil {
 			return err
 		}
@@ -95,8 +97,8 @@ func (b *Book) stopRollout(ctx context.Context, r *Release, rollback Rollback) e
 			return err
 		}
 	}
-	for _, m := range r.machinesOf(rollback.For) {
-		if err := b.withdraw(ctx, m, m.waitingForVersion(bad)); err != nil {
+	for _, m := range r.MachinesOf(rollback.For) {
+		if err := b.withdraw(ctx, m, planner.WaitingForVersion(m, bad)); err != nil {
 			return err
 		}
 	}
@@ -104,17 +106,17 @@ func (b *Book) stopRollout(ctx context.Context, r *Release, rollback Rollback) e
 }
 
 // endVersion records that a version is aborted, and cancels its batch.
-func (b *Book) endVersion(ctx context.Context, r *Release, bad *Revision) error {
-	verdict := verdictDoc{State: Cancelled, Aborted: true}
-	if bad.state == Failed {
-		verdict.State = Failed
+func (b *Book) endVersion(ctx context.Context, r *history.Release, bad *history.Revision) error {
+	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
+	if bad.State == history.Failed {
+		verdict.State = history.Failed
 	}
-	if !bad.isAborted() {
-		if err := b.shelf.signVerdict(ctx, r, bad, verdict); err != nil {
+	if !bad.IsAborted() {
+		if err := b.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {
 			return err
 		}
 	}
-	if live := bad.batch; live != nil && isRunning(live) {
+	if live := bad.Batch; live != nil && planner.IsRunning(live) {
 		_, err := b.client.Client.CancelBatch(ctx, live.Submitter, live.ID)
 		return err
 	}
@@ -122,7 +124,7 @@ func (b *Book) endVersion(ctx context.Context, r *Release, bad *Revision) error 
 }
 
 // rereadOrders updates what the plane says about each machine.
-func (b *Book) rereadOrders(ctx context.Context, r *Release) error {
+func (b *Book) rereadOrders(ctx context.Context, r *history.Release) error {
 	report, err := b.client.Results.Releases(ctx)
 	if err != nil {
 		return err
@@ -131,14 +133,10 @@ func (b *Book) rereadOrders(ctx context.Context, r *Release) error {
 	for _, row := range report.Machines {
 		rows[row.ID] = row
 	}
-	for _, m := range r.machines {
+	for _, m := range r.Machines {
 		if row, exists := rows[m.ID]; exists {
-			m.report = row
+			m.Report = row
 		}
 	}
 	return nil
-}
-
-func (m *machine) waitingForVersion(v *Revision) []wire.OrderRecord {
-	return slices.DeleteFunc(m.waitingFor(v.Release), func(o wire.OrderRecord) bool { return *o.Release != v.Mark() })
 }

@@ -9,17 +9,19 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/storage"
 )
 
 // Book is what the depot and the plane say about a team's releases, at the start of one command. Its methods let a
 // Release decide, and then sign and send. It is not safe for concurrent use.
 type Book struct {
 	client   *batch.Client
-	shelf    *shelf
+	shelf    *storage.Shelf
 	sender   *sender
-	releases []*Release   // in the sequence in which they were first made
-	named    bool         // the caller has named them
-	usage    *depot.Usage // see depotUsage
+	releases []*history.Release // in the sequence in which they were first made
+	named    bool               // the caller has named them
+	usage    *depot.Usage       // see depotUsage
 }
 
 // checkSetUp returns an error unless the person has what releases need.
@@ -45,23 +47,23 @@ func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, er
 			return nil, fault.Usagef("%q: %w", name, err)
 		}
 	}
-	return openOn(ctx, newShelf(client), names)
+	return openOn(ctx, storage.NewShelf(client), names)
 }
 
 // reopen reads one release again. It asks the plane and lists the depot as Open does, but has the documents in memory.
 func (b *Book) reopen(ctx context.Context, name string) (*Book, error) {
-	s := newShelf(b.client)
-	s.memory = b.shelf.memory
+	s := storage.NewShelf(b.client)
+	s.Memory = b.shelf.Memory
 	return openOn(ctx, s, []string{name})
 }
 
-func openOn(ctx context.Context, s *shelf, names []string) (*Book, error) {
-	client := s.client
-	releases, err := readReleases(ctx, client, s, names)
+func openOn(ctx context.Context, s *storage.Shelf, names []string) (*Book, error) {
+	client := s.Client
+	releases, err := storage.ReadReleases(ctx, client, s, names)
 	if err != nil {
 		return nil, err
 	}
-	rememberNumbers(client, releases...)
+	storage.RememberNumbers(client, releases...)
 	return &Book{client: client, shelf: s, sender: newSender(client, s), releases: releases, named: len(names) > 0}, nil
 }
 
@@ -70,8 +72,8 @@ func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
 	if checkSetUp(client) != nil {
 		return nil, nil
 	}
-	if known, _, _ := readNumbers(client); len(known) == 0 {
-		items, _ := newShelf(client).store.List(ctx, shelfPrefix) // without known releases, ignore a depot that is down or too old
+	if known, _, _ := storage.ReadNumbers(client); len(known) == 0 {
+		items, _ := storage.NewShelf(client).Store.List(ctx, history.ShelfPrefix) // without known releases, ignore a depot that is down or too old
 		if len(items) == 0 {
 			return nil, nil
 		}
@@ -88,16 +90,8 @@ func (b *Book) depotUsage(ctx context.Context) *depot.Usage {
 }
 
 // Release returns a release whose name Open was given. It has no versions if nobody has published it.
-func (b *Book) Release(name string) *Release {
-	return b.releases[slices.IndexFunc(b.releases, func(r *Release) bool { return r.Name == name })]
-}
-
-// CheckExists returns an error unless the release exists, or the depot has lost it.
-func (r *Release) CheckExists() error {
-	if r.exists() || !r.isComplete() {
-		return nil
-	}
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Look("to list the releases", "release", "ls"))
+func (b *Book) Release(name string) *history.Release {
+	return b.releases[slices.IndexFunc(b.releases, func(r *history.Release) bool { return r.Name == name })]
 }
 
 // checkNamed returns an error if Open was given a name that no release has.

@@ -13,44 +13,27 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/release/storage"
 )
 
 // An entry with the name KEY=VALUE is for the machines with that signed label. A machine's copy is stored under the label too,
 // so no command finds it after the machine has lost the label. That copy also shows any later sync that the machine has moved.
 
-// hasLabel takes KEY=VALUE.
-func (m *machine) hasLabel(label string) bool {
-	key, value, isLabel := strings.Cut(label, "=")
-	own, has := m.Labels[key]
-	return isLabel && has && own == value
-}
-
-// labelsOrNone accepts nil, which stands for a future machine.
-func (m *machine) labelsOrNone() map[string]string {
-	if m == nil {
-		return nil
-	}
-	return m.Labels
-}
-
-// hasMachineFor reports whether the name of an entry is the name or a label of a machine.
-func (r *Release) hasMachineFor(name string) bool {
-	return slices.ContainsFunc(r.machines, func(m *machine) bool { return m.Name == name || m.hasLabel(name) })
-}
-
 // selectForEntries returns the selection for the new entries of these machines. If all machines of a label get its new
 // entry, future machines with that label get it too.
-func (b *Book) selectForEntries(r *Release, names []string, entries map[string]eachEntry) Selection {
-	selection := Selection{Names: slices.SortedFunc(slices.Values(names), nameset.Compare)}
-	others := r.machinesOf(Selection{Except: names})
-	all := r.candidates()
+func (b *Book) selectForEntries(r *history.Release, names []string, entries map[string]storage.Entry) history.Selection {
+	selection := history.Selection{Names: slices.SortedFunc(slices.Values(names), nameset.Compare)}
+	others := r.MachinesOf(history.Selection{Except: names})
+	all := r.Candidates()
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		switch {
 		case !orderspec.IsLabelEntry(name):
-		case slices.ContainsFunc(others, func(m *machine) bool { return m.hasLabel(name) && all.assign(m).latest != nil }):
+		case slices.ContainsFunc(others, func(m *history.Machine) bool { return m.HasLabel(name) && all.Assign(m).Latest != nil }):
 			b.client.Progress.Notef("fleet: other and new machines with %s keep its earlier entry; for all of them, use --again %[1]s", name)
 		default:
-			selection.Or = append(selection.Or, Selection{Selector: name})
+			selection.Or = append(selection.Or, history.Selection{Selector: name})
 		}
 	}
 	return selection
@@ -61,29 +44,29 @@ func (b *Book) selectForEntries(r *Release, names []string, entries map[string]e
 // machine ID. The name is empty if the machine has no entry now.
 func (s *syncRun) planMoves(ctx context.Context) error {
 	r := s.release
-	if !r.rings || !r.exists() || !r.isComplete() {
+	if !r.HasRings || !r.Exists() || !r.IsComplete() {
 		return nil
 	}
-	machines, err := r.survey()
+	machines, err := planner.Survey(r)
 	if err != nil {
 		return err
 	}
-	byVersion := map[*Revision][]machineState{}
-	all := r.candidates()
+	byVersion := map[*history.Revision][]planner.MachineState{}
+	all := r.Candidates()
 	for _, m := range machines {
-		a := all.assign(m.machine) // the new entry outlasts a freeze, so it must be the latest
-		v := a.target
-		if a.latest.state == Unproven {
-			v = a.latest
+		a := all.Assign(m.Machine) // the new entry outlasts a freeze, so it must be the latest
+		v := a.Target
+		if a.Latest.State == history.Unproven {
+			v = a.Latest
 		}
-		isNew := m.has.Number == 0 && len(m.report.Orders) == 0
-		if s.opts.concerns(m.machine) && !isNew {
+		isNew := m.Has.Number == 0 && len(m.Report.Orders) == 0
+		if s.opts.Concerns(m.Machine) && !isNew {
 			byVersion[v] = append(byVersion[v], m)
 		}
 	}
 	s.moved = map[string]string{}
 	for _, v := range all {
-		if len(byVersion[v]) == 0 || v.Entries == 0 || r.checkNotHeld(v) != nil {
+		if len(byVersion[v]) == 0 || v.Entries == 0 || r.CheckNotHeld(v) != nil {
 			continue
 		}
 		if err := s.planMovesIn(ctx, v, byVersion[v]); err != nil {
@@ -94,12 +77,12 @@ func (s *syncRun) planMoves(ctx context.Context) error {
 }
 
 // planMovesIn is planMoves for the machines of one version.
-func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machineState) error {
+func (s *syncRun) planMovesIn(ctx context.Context, v *history.Revision, machines []planner.MachineState) error {
 	r := s.release
 	byOrigin := map[int64]replacement{}
 	for _, m := range machines {
-		lost, err := s.sender.lostLabelOf(ctx, r, cmp.Or(r.frozenAt(m.machine), v), m.machine)
-		if err != nil && fault.CodeOf(err) != CodeMissing { // the orders that need lost entries report them
+		lost, err := s.sender.lostLabelOf(ctx, r, cmp.Or(r.FrozenAt(m.Machine), v), m.Machine)
+		if err != nil && fault.CodeOf(err) != history.CodeMissing { // the orders that need lost entries report them
 			return err
 		}
 		if lost == "" {
@@ -112,7 +95,7 @@ func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machi
 		case entry.name != "":
 			byOrigin[entry.origin] = byOrigin[entry.origin].withCopy(m.Name, entry)
 		case s.opts.Only != nil: // cron would repeat this for ever
-			s.client.Progress.Notef("fleet: warning: %s has left %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.label(), lost, r.Name)
+			s.client.Progress.Notef("fleet: warning: %s has left %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), lost, r.Name)
 		}
 		s.moved[m.ID] = entry.name
 	}
@@ -127,41 +110,41 @@ func (s *syncRun) planMovesIn(ctx context.Context, v *Revision, machines []machi
 // withCopy adds the entry of a machine that has moved. All copies must have the same origin.
 func (n replacement) withCopy(machine string, entry namedEntry) replacement {
 	if n.entries == nil {
-		n.entries = map[string]eachEntry{}
+		n.entries = map[string]storage.Entry{}
 	}
 	n.machines.Names = append(n.machines.Names, machine)
-	n.entries[entry.name] = eachEntry{entry.archive, rand.Text()}
+	n.entries[entry.name] = storage.Entry{Archive: entry.archive, Digest: rand.Text()}
 	n.copiedFrom = entry.origin
 	return n
 }
 
 // lostLabelOf returns the label whose entry was last sealed for a machine, if the machine no longer has that label.
-func (s *sender) lostLabelOf(ctx context.Context, r *Release, v *Revision, m *machine) (string, error) {
+func (s *sender) lostLabelOf(ctx context.Context, r *history.Release, v *history.Revision, m *history.Machine) (string, error) {
 	oneTime, err := s.client.Plane.Admissions().OneTimeKeys(m.ID)
 	if err != nil {
 		return "", err
 	}
 	to := batch.EachReceiver{OneTime: oneTime.Address}
-	to.Address, _ = order.ParseAddress(m.address) // nothing is sealed for a missing address
-	for _, source := range r.setsFor(v, m) {
-		forNamed := source.NewEntries && source.body != nil && source.Selection().namesOnly()
-		if source.Entries == 0 || (forNamed && !source.selects(m)) {
+	to.Address, _ = order.ParseAddress(m.Address) // nothing is sealed for a missing address
+	for _, source := range r.SetsFor(v, m) {
+		forNamed := source.NewEntries && source.Content != nil && source.Selection().NamesOnly()
+		if source.Entries == 0 || (forNamed && !source.Selects(m)) {
 			continue
 		}
 		set := s.entriesOf(r, source)
-		if err := set.readCopies(ctx); err != nil || set.isSealedFor(to, m.Name) {
+		if err := set.ReadCopies(ctx); err != nil || set.IsSealedFor(to, m.Name) {
 			return "", err
 		}
-		if err := set.readEntries(ctx); err != nil {
+		if err := set.ReadEntries(ctx); err != nil {
 			return "", err
 		}
-		_, isCurrent := set.entries[m.Name]
-		for name := range set.entries {
-			isSealed := orderspec.IsLabelEntry(name) && set.isSealedFor(to, name)
-			if isSealed && !m.hasLabel(name) {
+		_, isCurrent := set.ByName[m.Name]
+		for name := range set.ByName {
+			isSealed := orderspec.IsLabelEntry(name) && set.IsSealedFor(to, name)
+			if isSealed && !m.HasLabel(name) {
 				return name, nil
 			}
-			isCurrent = isCurrent || isSealed || (forNamed && m.hasLabel(name))
+			isCurrent = isCurrent || isSealed || (forNamed && m.HasLabel(name))
 		}
 		if isCurrent {
 			break
@@ -173,7 +156,7 @@ func (s *sender) lostLabelOf(ctx context.Context, r *Release, v *Revision, m *ma
 // nameNewEntries adds the entries of the machines that have moved to their lines of the plan.
 func (s *syncRun) nameNewEntries() {
 	for i, o := range s.plan.Outcomes {
-		if name := s.moved[o.ID]; name != "" && o.Action == Installs {
+		if name := s.moved[o.ID]; name != "" && o.Action == planner.Installs {
 			s.plan.Outcomes[i].Reason = strings.TrimSuffix("with the entry "+name+", "+o.Reason, ", ")
 		}
 	}

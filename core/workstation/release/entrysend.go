@@ -14,34 +14,37 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // eachSource returns the entries for the orders of a version that has entries.
-func (s *sender) eachSource(ctx context.Context, r *Release, v *Revision) batch.EachSource {
-	if !r.rings {
-		return s.entriesOf(r, v).source(ctx)
+func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.Revision) batch.EachSource {
+	if !r.HasRings {
+		return s.entriesOf(r, v).Source(ctx)
 	}
-	byName := map[string]*machine{}
-	for _, m := range r.machines {
+	byName := map[string]*history.Machine{}
+	for _, m := range r.Machines {
 		byName[m.Name] = m
 	}
 	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
 		m := byName[to.Name]
 		var each *wire.OrderEach
-		number, err := s.findEntry(r, v, m, func(set *eachSet, labels map[string]string) error {
+		number, err := planner.FindEntry(r, v, m, func(source *history.Revision, labels map[string]string) error {
+			set := s.entriesOf(r, source)
 			to.Labels = labels
-			found, err := set.source(ctx)(to)
+			found, err := set.Source(ctx)(to)
 			each = cmp.Or(found, each)
 			return err
 		})
 		if err != nil {
 			return nil, err
 		}
-		if m != nil && number < r.entryOn(m) {
+		if m != nil && number < planner.EntryOn(r, m) {
 			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
 				WithSteps(
-					remedy.Fix("to give the entry again", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder(),
+					remedy.Fix("to give the entry again", "release", "sync", r.Name, "--again", m.DisplayName(), "--each", "DIR").WithPlaceholder(),
 					remedy.Fix("or publish a new version with --each"),
 				)
 		}
@@ -57,14 +60,15 @@ type namedEntry struct {
 }
 
 // entryOf returns the entry that the machine or label with this name has for a version. It is empty if there is none.
-func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name string) (entry namedEntry, _ error) {
-	_, err := s.findEntry(r, v, r.machineNamed(name), func(set *eachSet, labels map[string]string) error {
-		if err := set.readEntries(ctx); err != nil {
+func (s *sender) entryOf(ctx context.Context, r *history.Release, v *history.Revision, name string) (entry namedEntry, _ error) {
+	_, err := planner.FindEntry(r, v, r.MachineNamed(name), func(source *history.Revision, labels map[string]string) error {
+		set := s.entriesOf(r, source)
+		if err := set.ReadEntries(ctx); err != nil {
 			return err
 		}
-		chosen, err := set.choose(name, labels)
+		chosen, err := set.Choose(name, labels)
 		if err == nil {
-			entry = namedEntry{chosen, set.entries[chosen].Archive, r.originOf(set.Entries)}
+			entry = namedEntry{chosen, set.ByName[chosen].Archive, r.OriginOf(set.Entries)}
 		}
 		return err
 	})
@@ -75,9 +79,9 @@ func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name stri
 }
 
 // addEntries adds the entries of a directory that a version lacks. It returns an error if a machine has another entry.
-func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir batch.EachDir) error {
+func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.Revision, dir batch.EachDir) error {
 	set := s.entriesOf(r, v)
-	others, err := set.addMissing(ctx, dir)
+	others, err := set.AddMissing(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -88,7 +92,7 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir ba
 		case err != nil:
 			return err
 		case batch.SameEntry(current.archive, others[name]):
-		case !r.hasMachineFor(name):
+		case !r.HasMachineFor(name):
 			unused = append(unused, name)
 		default:
 			changed = append(changed, name)
@@ -104,7 +108,7 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir ba
 		for _, names := range selection {
 			again = append(again, "--again", names)
 		}
-		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s", view.Names(changed)).
+		return fault.New(fault.Refused, planner.CodeDiffers, "the version has other entries for %s", view.Names(changed)).
 			WithSteps(
 				remedy.Fix("to replace them first", again...).Then(sync...),
 				remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),
@@ -113,14 +117,14 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir ba
 	if len(unused) > 0 {
 		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, view.Names(unused))
 	}
-	set.noteUnknown()
+	set.NoteUnknown()
 	return nil
 }
 
 // storeEntries writes the new entries and copies of all sets of a release.
-func (s *sender) storeEntries(ctx context.Context, r *Release) error {
+func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
 	for _, set := range s.sets[r] {
-		if err := set.store(ctx); err != nil {
+		if err := set.Store(ctx); err != nil {
 			return err
 		}
 	}
@@ -128,12 +132,12 @@ func (s *sender) storeEntries(ctx context.Context, r *Release) error {
 }
 
 // sealForJobs makes sure that a job's next version reaches the machines with their entries.
-func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []machineState) error {
-	for _, before := range slices.Compact([]*Revision{r.history()[0], r.lastGood()}) {
-		if before == nil || before.Entries == 0 || r.checkEntries(before) != nil {
+func (s *sender) sealForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
+	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
+		if before == nil || before.Entries == 0 || r.CheckEntries(before) != nil {
 			continue
 		}
-		next := &Revision{versionDoc: versionDoc{header: header{Number: r.head() + 1}, setID: before.setID}}
+		next := &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.Head() + 1}, SetID: before.SetID}}
 		if err := s.sealFor(ctx, s.eachSource(ctx, r, next), machines); err != nil {
 			return err
 		}
@@ -143,11 +147,11 @@ func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []machine
 
 // sealFor seals each machine's entry for that machine, so that a job can pass it on. It skips machines that may not get an
 // entry.
-func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []machineState) error {
-	p := s.shelf.client.Plane
+func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []planner.MachineState) error {
+	p := s.shelf.Client.Plane
 	for _, m := range machines {
 		known, err := p.Machines().Address(m.ID)
-		if err == nil && known.Value == "" && m.report.Admission == nil && s.shelf.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
+		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
 			known, err = p.Machines().Address(m.ID)
 		}
 		if err != nil {

@@ -20,34 +20,36 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 // Get writes the scripts and files of a version into a new or empty directory, and its entries if withEntries is set.
 // Without a name, it takes the latest good version. It runs nothing, so it also writes a version that is held.
-func (b *Book) Get(ctx context.Context, r *Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
-	if err := b.shelf.requireFull(r, "fleet release get"); err != nil {
+func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
+	if err := b.shelf.RequireFull(r, "fleet release get"); err != nil {
 		return wire.ReleaseMark{}, err
 	}
-	v := r.lastNamed(version)
+	v := r.LastNamed(version)
 	if version == "" {
-		if err := r.checkComplete(); err != nil {
+		if err := r.CheckComplete(); err != nil {
 			return wire.ReleaseMark{}, fault.Of(err).WithSteps(remedy.Fix("name a version that the depot has", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
 		}
-		v = cmp.Or(r.lastGood(), r.latest())
+		v = cmp.Or(r.LastGood(), r.Latest())
 	}
 	switch {
 	case v == nil:
-		return wire.ReleaseMark{}, r.errNoVersion(version)
-	case v.unreadable != nil:
-		return v.Mark(), v.unreadable
+		return wire.ReleaseMark{}, r.ErrNoVersion(version)
+	case v.Unreadable != nil:
+		return v.Mark(), v.Unreadable
 	case withEntries && v.Entries == 0:
-		return v.Mark(), errNoEntries(v)
+		return v.Mark(), planner.ErrNoEntries(v)
 	}
-	if err := r.checkFiles(v); err != nil {
+	if err := r.CheckFiles(v); err != nil {
 		return v.Mark(), err
 	}
 	return v.Mark(), fillDirectory(dir, func(scratch string) error {
-		if err := writeScripts(v.body.Work, scratch); err != nil {
+		if err := writeScripts(v.Content.Work, scratch); err != nil {
 			return err
 		}
 		if err := b.writeFiles(ctx, v, filepath.Join(scratch, "files")); err != nil || !withEntries {
@@ -100,25 +102,25 @@ func writeScripts(work orderspec.Work, dir string) error {
 	return nil
 }
 
-func (b *Book) writeFiles(ctx context.Context, v *Revision, dir string) error {
+func (b *Book) writeFiles(ctx context.Context, v *history.Revision, dir string) error {
 	if v.Files == 0 {
 		return nil
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	_, err := parcel.Unpack(v.body.Files.Open(ctx, b.shelf.store), dir, true)
+	_, err := parcel.Unpack(v.Content.Files.Open(ctx, b.shelf.Store), dir, true)
 	return operator.DepotFault(err)
 }
 
 // writeEntries writes the entry that each machine gets with a version, in the form that --each reads.
-func (b *Book) writeEntries(ctx context.Context, r *Release, v *Revision, dir string) error {
+func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
 	own := b.sender.entriesOf(r, v)
-	if err := cmp.Or(r.checkEntries(v), own.readEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
+	if err := cmp.Or(r.CheckEntries(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
 		return err
 	}
-	names := slices.AppendSeq(labelsOf(r.machines), maps.Keys(own.entries))
-	for _, m := range r.machines {
+	names := slices.AppendSeq(history.NamesOf(r.Machines), maps.Keys(own.ByName))
+	for _, m := range r.Machines {
 		for key, value := range m.Labels {
 			names = append(names, key+"="+value)
 		}

@@ -13,62 +13,40 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// inUse returns the revisions that machines get now or after one rollback, and the revisions that supply their entries.
-func (r *Release) inUse() []*Revision {
-	withFiles := r.needed(fewestGood)
-	for _, m := range r.machines {
-		if v := r.frozenAt(m); v != nil && !slices.Contains(withFiles, v) {
-			withFiles = append(withFiles, v, cmp.Or(v.base, v))
-		}
-	}
-	sets := r.neededSets(withFiles)
-	return slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool {
-		ownsSet := sets[v.Number] && isGood(v) && r.rights.wasFull(v.EntriesBy)
-		return !slices.Contains(withFiles, v) && !v.NewEntries && !ownsSet
-	})
-}
-
-// toKeep returns the revisions that are held or undecided.
-func (r *Release) toKeep() []*Revision {
-	return slices.DeleteFunc(r.inUse(), func(v *Revision) bool {
-		if r.checkNotHeld(v) != nil {
-			return v.unreadable != nil && !slices.Contains(r.inForce(), v)
-		}
-		return v.state != Undecided || !v.canBeKept() && !slices.Contains(r.inForce(), v)
-	})
-}
-
 // ReasonsToKeep describes each held or undecided version. It returns an error if the caller cannot keep all of them.
-func (b *Book) ReasonsToKeep(r *Release) (reasons []string, err error) {
-	if err := cmp.Or(r.checkComplete(), b.shelf.requireFull(r, "fleet release keep")); err != nil {
+func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
+	if err := cmp.Or(r.CheckComplete(), b.shelf.RequireFull(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
-	for _, v := range r.toKeep() {
-		held := r.checkNotHeld(v) != nil
+	for _, v := range r.ToKeep() {
+		held := r.CheckNotHeld(v) != nil
 		switch {
-		case v.unreadable != nil:
-			return nil, v.unreadable
-		case !held && !v.canBeKept():
-			return nil, undecidedError(v)
+		case v.Unreadable != nil:
+			return nil, v.Unreadable
+		case !held && !v.CanBeKept():
+			return nil, history.UndecidedError(v)
 		case held:
 			if err := b.requireAdmin(r); err != nil {
 				return nil, err
 			}
 		}
-		does := "runs " + describeWork(v.body.Work) + " on"
+		does := "runs " + describeWork(v.Content.Work) + " on"
 		if v.NewEntries {
 			does = "replaces the entries of"
 		}
 		signed := time.UnixMilli(v.Number).Format(time.DateTime)
-		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.checkUsable(v)).Msg, signed, does, v.Selection()))
+		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.CheckUsable(v)).Msg, signed, does, v.Selection()))
 	}
 	return reasons, nil
 }
 
-func (b *Book) requireAdmin(r *Release) error {
-	own, err := b.shelf.ownKey(r)
+func (b *Book) requireAdmin(r *history.Release) error {
+	own, err := b.shelf.OwnKey(r)
 	if err == nil && !own.Admin {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team keeps a release that is held")
 	}
@@ -91,12 +69,12 @@ func quoteCommand(w orderspec.Work) string {
 }
 
 // Keep accepts the versions that ReasonsToKeep has described. It then restores their health checks and waiting orders.
-func (b *Book) Keep(ctx context.Context, r *Release) ([]Step, error) {
-	revisions := r.toKeep()
+func (b *Book) Keep(ctx context.Context, r *history.Release) ([]Step, error) {
+	revisions := r.ToKeep()
 	for _, v := range revisions {
-		followsBase := v.base != nil && slices.Contains(revisions, v.base) && v.batch == nil
-		if v.state == Undecided && v.canBeKept() && !followsBase {
-			if err := b.shelf.signVerdict(ctx, r, v, verdictDoc{State: Good, Decided: true}); err != nil {
+		followsBase := v.Base != nil && slices.Contains(revisions, v.Base) && v.Batch == nil
+		if v.State == history.Undecided && v.CanBeKept() && !followsBase {
+			if err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
 				return nil, err
 			}
 		}
@@ -105,10 +83,10 @@ func (b *Book) Keep(ctx context.Context, r *Release) ([]Step, error) {
 }
 
 // adopt signs, with the caller's key, each part of these revisions that relies on a former or leaving key.
-func (b *Book) adopt(ctx context.Context, r *Release, revisions []*Revision, leaving []string) ([]Step, error) {
+func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]Step, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {
-		changesAuthor := v.held != nil || v.isBy(leaving)
+		changesAuthor := v.Held != nil || v.IsBy(leaving)
 		if err := b.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
 			return nil, err
 		}
@@ -130,74 +108,69 @@ func (b *Book) adopt(ctx context.Context, r *Release, revisions []*Revision, lea
 	isKept := func(o wire.OrderRecord) bool {
 		return o.Release != nil && o.Release.Name == r.Name && kept[o.Release.Number]
 	}
-	for _, m := range fresh.Release(r.Name).machines {
-		waiting := slices.DeleteFunc(m.waitingFor(r.Name), func(o wire.OrderRecord) bool { return !isKept(o) })
+	for _, m := range fresh.Release(r.Name).Machines {
+		waiting := slices.DeleteFunc(m.WaitingFor(r.Name), func(o wire.OrderRecord) bool { return !isKept(o) })
 		if err := fresh.withdraw(ctx, m, waiting); err != nil { // they name the former author
 			return nil, err
 		}
-		m.expire(func(o wire.OrderRecord) bool {
+		m.Expire(func(o wire.OrderRecord) bool {
 			return isKept(o) && (o.State == wire.OrderRefused || o.State == wire.OrderCancelled)
 		})
 	}
-	return fresh.Sync(ctx, Sync{kept: kept})
-}
-
-// isBy reports whether one of these keys has signed a revision, or has written its work.
-func (v *Revision) isBy(keys []string) bool {
-	return slices.Contains(keys, v.signer) || slices.Contains(keys, v.Author)
+	return fresh.Sync(ctx, Sync{Request: planner.Request{Kept: kept}})
 }
 
 // adoptVerdict records a revision's state if its verdict is about to become invalid. That happens when the verdict's signer
 // leaves, and for a job's verdict also when the version gets a new author.
-func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Revision, changesAuthor bool, leaving []string) error {
-	if !v.hasBatch() || v.state != Good && v.state != Failed {
+func (b *Book) adoptVerdict(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
+	if !v.HasBatch() || v.State != history.Good && v.State != history.Failed {
 		return nil
 	}
-	doc := verdictDoc{State: v.state}
-	if old := v.verdict; old != nil {
-		if old.doc.State == v.state && r.trustOf(old.signer) == full && !slices.Contains(leaving, old.signer) {
+	doc := history.VerdictDoc{State: v.State}
+	if old := v.Verdict; old != nil {
+		if old.Doc.State == v.State && r.TrustOf(old.Signer) == history.Full && !slices.Contains(leaving, old.Signer) {
 			return nil
 		}
-		doc.Aborted = v.isAborted()
-		doc.Decided = old.doc.Decided && isGood(v)
+		doc.Aborted = v.IsAborted()
+		doc.Decided = old.Doc.Decided && history.IsGood(v)
 	} else if !changesAuthor {
 		return nil
 	}
-	return b.shelf.signVerdict(ctx, r, v, doc)
+	return b.shelf.SignVerdict(ctx, r, v, doc)
 }
 
 // adoptDocument signs the document that the person was shown, and removes the former signatures.
-func (b *Book) adoptDocument(ctx context.Context, r *Release, v *Revision) error {
-	former := r.objectsOf(kindVersion, v.Number)
-	doc := v.versionDoc
-	doc.Author, doc.Reach = "", v.origin()
-	doc.Guarded = v.Guarded || !r.rights.wasFull(v.author()) && (v.Files != 0 || v.Entries != 0)
-	if err := writeDocument(ctx, b.shelf, r, doc, v.Mark().String()); err != nil {
+func (b *Book) adoptDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
+	former := r.ObjectsOf(history.KindVersion, v.Number)
+	doc := v.VersionDoc
+	doc.Author, doc.Reach = "", v.Origin()
+	doc.Guarded = v.Guarded || !r.Rights.WasFull(v.AuthorKey()) && (v.Files != 0 || v.Entries != 0)
+	if err := storage.WriteDocument(ctx, b.shelf, r, doc, v.Mark().String()); err != nil {
 		return err
 	}
-	written := r.objects[len(r.objects)-1] // an interrupted command can have written it before
-	return b.shelf.remove(ctx, r, slices.DeleteFunc(former, func(o object) bool { return o == written }))
+	written := r.Objects[len(r.Objects)-1] // an interrupted command can have written it before
+	return b.shelf.Remove(ctx, r, slices.DeleteFunc(former, func(o history.Object) bool { return o == written }))
 }
 
-func (b *Book) adoptEntries(ctx context.Context, r *Release, v *Revision, leaving []string) error {
-	for _, o := range slices.Clone(r.objects) {
-		signer := r.rights.signerOf(o)
-		stays := r.rights.mayAddEntries(signer, r.Name) && !slices.Contains(leaving, signer)
-		if o.kind != kindEntries && o.kind != kindCopies || !v.uses(o) || stays {
+func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.Revision, leaving []string) error {
+	for _, o := range slices.Clone(r.Objects) {
+		signer := r.Rights.SignerOf(o)
+		stays := r.Rights.MayAddEntries(signer, r.Name) && !slices.Contains(leaving, signer)
+		if o.Kind != history.KindEntries && o.Kind != history.KindCopies || !v.Uses(o) || stays {
 			continue
 		}
-		file, err := b.shelf.store.Get(ctx, o.name)
+		file, err := b.shelf.Store.Get(ctx, o.Name)
 		if err != nil {
 			return operator.DepotFault(err)
 		}
-		signed, err := openDocument[header](b.shelf.team.Chain.Identity, o, file)
-		hasCounted := err == nil && signed.signer == signer && (r.rights.wasFull(signer) || signer == v.EntriesBy)
+		signed, err := storage.OpenDocument[history.Header](b.shelf.Team.Chain.Identity, o, file)
+		hasCounted := err == nil && signed.Signer == signer && (r.Rights.WasFull(signer) || signer == v.EntriesBy)
 		if hasCounted {
-			if err := b.shelf.writeText(ctx, r, signed.doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
+			if err := b.shelf.WriteText(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
 				return err
 			}
 		}
-		if err := b.shelf.remove(ctx, r, []object{o}); err != nil {
+		if err := b.shelf.Remove(ctx, r, []history.Object{o}); err != nil {
 			return err
 		}
 	}
@@ -208,19 +181,19 @@ func (b *Book) adoptEntries(ctx context.Context, r *Release, v *Revision, leavin
 // cancelled the batch. Otherwise it only decides about an undecided version. It reports whether the version is cancelled now.
 func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
 	r := b.Release(live.About.Release.Name)
-	v := find(r.history(), func(v *Revision) bool { return v.batchID() == live.ID && v.Submitter == live.Submitter })
+	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.Submitter == live.Submitter })
 	switch {
-	case v == nil, v.state == Failed:
+	case v == nil, v.State == history.Failed:
 		return false, nil
-	case v.state == Cancelled:
+	case v.State == history.Cancelled:
 		return true, nil
-	case !cancelled && v.state != Undecided:
+	case !cancelled && v.State != history.Undecided:
 		return false, nil
 	}
-	if err := b.shelf.requireFull(r, "that"); err != nil {
+	if err := b.shelf.RequireFull(r, "that"); err != nil {
 		return false, err
 	}
 	b.client.Urgent = true
-	err := b.shelf.signVerdict(ctx, r, v, verdictDoc{State: Cancelled})
+	err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Cancelled})
 	return err == nil, err
 }

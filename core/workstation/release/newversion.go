@@ -2,7 +2,6 @@ package release
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -13,39 +12,41 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/release/storage"
 )
 
 // newVersion returns a version that the depot does not have yet.
-func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *body) (*Revision, error) {
-	own, err := s.shelf.ownKey(r)
+func (s *sender) newVersion(ctx context.Context, r *history.Release, name string, work *history.Body) (*history.Revision, error) {
+	own, err := s.shelf.OwnKey(r)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.shelf.checkMaySeal(ctx); err != nil {
+	if err := s.shelf.CheckMaySeal(ctx); err != nil {
 		return nil, err
 	}
-	v := &Revision{signer: own.Fingerprint, body: work}
-	v.header = s.shelf.header(kindVersion, r.Name, r.nextNumber(time.Now()))
+	v := &history.Revision{Signer: own.Fingerprint, Content: work}
+	v.Header = s.shelf.Header(history.KindVersion, r.Name, r.NextNumber(time.Now()))
 	v.Version, v.First = name, v.Number
-	if r.exists() {
-		v.First = r.first()
+	if r.Exists() {
+		v.First = r.First()
 	}
-	if good := r.lastGood(); good != nil {
+	if good := r.LastGood(); good != nil {
 		v.LastGood = good.Number
 	}
-	for _, earlier := range r.revisions[:min(len(r.revisions), keptRevisions)] {
-		if earlier.state == Failed || earlier.state == Cancelled {
+	for _, earlier := range r.Revisions[:min(len(r.Revisions), history.KeptRevisions)] {
+		if earlier.State == history.Failed || earlier.State == history.Cancelled {
 			v.Ended = append(v.Ended, earlier.Number)
 		}
 	}
-	if r.rings {
+	if r.HasRings {
 		v.Rings = true
-		v.Previous = r.head()
-		v.Scope = s.shelf.scopeOf(r, work.Machines)
+		v.Previous = r.Head()
+		v.Scope = s.shelf.ScopeOf(r, work.Machines)
 	}
-	if v.selects, err = work.Machines.matcher(); err != nil {
+	if v.Selects, err = work.Machines.Matcher(); err != nil {
 		return nil, err
 	}
 	v.MaxFailed = work.Pacing.MaxFailed
@@ -54,44 +55,38 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 	return v, err
 }
 
-// scopeOf returns versionDoc.Scope.
-func (s *shelf) scopeOf(r *Release, machines Selection) []byte {
-	text, _ := json.Marshal(machines) // cannot fail
-	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.team.Chain.Identity, r.Name), text)
-}
-
 // planRevision returns the plan that stores a new revision and submits its batch.
-func (s *sender) planRevision(ctx context.Context, r *Release, d *delivery) (*Plan, error) {
+func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planner.Delivery) (*Plan, error) {
 	ready, err := s.prepare(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
-	if len(ready.machines) == 0 && len(ready.frozen) > 0 && d.version.hasBatch() {
-		return nil, errAllFrozen(d.version, ready.frozen)
+	if len(ready.Machines) == 0 && len(ready.frozen) > 0 && d.Version.HasBatch() {
+		return nil, planner.ErrAllFrozen(d.Version, ready.frozen)
 	}
-	if ready.changesVersion() {
-		d.version.Replaces = r.replacedOn(ready.machines)
+	if ready.ChangesVersion() {
+		d.Version.Replaces = r.ReplacedOn(ready.Machines)
 	}
-	plan := &Plan{Version: d.version.Mark(), For: d.body.Machines}
+	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), For: d.Content.Machines}}
 	plan.addBatch(ready)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }
 	return plan, nil
 }
 
 // publish stores nothing if no machine can get an order.
-func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent, error) {
-	v := ready.version
+func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
+	v := ready.Version
 	orders := 0
 	for _, a := range ready.orders.Addressees {
 		if a.Err == nil {
 			orders++
 		}
 	}
-	if orders == 0 && v.hasBatch() {
+	if orders == 0 && v.HasBatch() {
 		s.client.Progress.Notef("fleet: %s is not published, because no machine can get it", v.Mark())
 		return s.submit(ctx, ready)
 	}
-	v.Canary = min(v.body.Pacing.Canary, orders)
+	v.Canary = min(v.Content.Pacing.Canary, orders)
 	if err := s.storeParts(ctx, r, v, ready); err != nil {
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
@@ -101,7 +96,7 @@ func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent
 		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
 	}
 	sent, err := s.submit(ctx, ready)
-	if err != nil && !v.removes() {
+	if err != nil && !v.Removes() {
 		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
 	}
 	return sent, err
@@ -109,7 +104,7 @@ func (s *sender) publish(ctx context.Context, r *Release, ready *prepared) (Sent
 
 // storeParts uploads the files, entries and patch of a new revision, and completes its document. "ready" is nil for a
 // revision that only replaces entries.
-func (s *sender) storeParts(ctx context.Context, r *Release, v *Revision, ready *prepared) (err error) {
+func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.Revision, ready *prepared) (err error) {
 	if v.Files == v.Number {
 		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
 		if err := s.withSpace(ctx, r, v, upload); err != nil {
@@ -120,33 +115,33 @@ func (s *sender) storeParts(ctx context.Context, r *Release, v *Revision, ready 
 		return err
 	}
 	if v.Files == v.Number || v.Promotes != 0 {
-		s.addPatch(ctx, r, ready.delivery)
+		s.addPatch(ctx, r, ready.Delivery)
 	}
-	v.EntryParts = len(r.objectsOf(kindEntries, v.Number))
-	work := *v.body
+	v.EntryParts = len(r.ObjectsOf(history.KindEntries, v.Number))
+	work := *v.Content
 	if v.Promotes != 0 {
-		work = work.ofPromotion()
+		work = work.OfPromotion()
 	}
-	if v.Digest, err = work.digest(v); err != nil {
+	if v.Digest, err = work.Digest(v); err != nil {
 		return err
 	}
 	if !work.Work.Window.IsZero() {
-		if v.DigestWithoutWindow, err = work.withoutWindow().digest(v); err != nil {
+		if v.DigestWithoutWindow, err = work.WithoutWindow().Digest(v); err != nil {
 			return err
 		}
 	}
-	v.Body, err = seal(s.shelf, work)
+	v.Body, err = storage.Seal(s.shelf, work)
 	return err
 }
 
-func (s *sender) storeFiles(ctx context.Context, r *Release, v *Revision, job *batch.Job) error {
-	room, err := s.shelf.room(ctx)
+func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.Revision, job *batch.Job) error {
+	room, err := s.shelf.Room(ctx)
 	if err != nil {
 		return err
 	}
-	work := v.body
+	work := v.Content
 	archive, done := batch.Archive(job.Files)
-	work.Files, err = depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number), archive)
+	work.Files, err = depot.KeepFiles(ctx, s.shelf.Store, room, history.FilesPrefix(v.Release, v.Number), archive)
 	done()
 	if err != nil {
 		left := s.dropFiles(ctx, r, work.Files)
@@ -156,35 +151,35 @@ func (s *sender) storeFiles(ctx context.Context, r *Release, v *Revision, job *b
 		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), left)
 	}
 	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
-	if r.trustOf(v.signer) != full {
-		v.OwnFiles, err = s.shelf.sealOwnFiles(work.Files)
+	if r.TrustOf(v.Signer) != history.Full {
+		v.OwnFiles, err = s.shelf.SealOwnFiles(work.Files)
 	}
 	return err
 }
 
 // storeDocument writes the document of a version that storeParts has completed.
-func (s *sender) storeDocument(ctx context.Context, r *Release, v *Revision) error {
+func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
 	what := v.Mark().String()
-	if v.removes() {
+	if v.Removes() {
 		what = "the removal of " + v.Release
 	}
-	if err := writeDocument(ctx, s.shelf, r, v.versionDoc, what); err != nil {
+	if err := storage.WriteDocument(ctx, s.shelf, r, v.VersionDoc, what); err != nil {
 		return err
 	}
-	r.revisions = slices.Insert(r.revisions, 0, v)
-	rememberNumbers(s.client, r)
+	r.Revisions = slices.Insert(r.Revisions, 0, v)
+	storage.RememberNumbers(s.client, r)
 	return nil
 }
 
 // dropFiles frees the part of an upload that has arrived.
-func (s *sender) dropFiles(ctx context.Context, r *Release, files *depot.KeptFiles) error {
-	var pieces []object
+func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot.KeptFiles) error {
+	var pieces []history.Object
 	for number := range len(files.MACs) {
-		pieces = append(pieces, object{name: files.Prefix + strconv.Itoa(number)})
+		pieces = append(pieces, history.Object{Name: files.Prefix + strconv.Itoa(number)})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveWithin)
 	defer cancel()
-	if s.shelf.remove(ctx, r, pieces) != nil {
+	if s.shelf.Remove(ctx, r, pieces) != nil {
 		return errors.New("a part of them stays in the depot for a day")
 	}
 	return nil
@@ -192,15 +187,17 @@ func (s *sender) dropFiles(ctx context.Context, r *Release, files *depot.KeptFil
 
 // dropRefused frees the files and entries of a revision that the depot has refused because the team has changed. The next
 // attempt uploads its own. After a failure here, they stay until a command tidies up.
-func (s *sender) dropRefused(ctx context.Context, r *Release, v *Revision, cause error) {
+func (s *sender) dropRefused(ctx context.Context, r *history.Release, v *history.Revision, cause error) {
 	if !depot.HasStatus(cause, http.StatusConflict) {
 		return
 	}
-	parts, err := s.shelf.list(ctx)
-	parts = slices.DeleteFunc(parts, func(o object) bool { return o.release != r.Name || o.number != v.Number || o.kind == kindIndex })
-	isStored := slices.ContainsFunc(parts, func(o object) bool { return o.kind == kindVersion }) // the first request succeeded, and its retry was refused
+	parts, err := s.shelf.List(ctx)
+	parts = slices.DeleteFunc(parts, func(o history.Object) bool {
+		return o.Release != r.Name || o.Number != v.Number || o.Kind == history.KindIndex
+	})
+	isStored := slices.ContainsFunc(parts, func(o history.Object) bool { return o.Kind == history.KindVersion }) // the first request succeeded, and its retry was refused
 	if err == nil && !isStored {
-		err = s.shelf.remove(ctx, r, parts)
+		err = s.shelf.Remove(ctx, r, parts)
 	}
 	if err != nil {
 		s.client.Progress.Verbosef("cannot remove the upload of %s: %v", v.Mark(), err)

@@ -5,60 +5,27 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"io"
 	"os"
-	"strings"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/patch"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 // A patch is only a shortcut. No failure in this file fails a command, and a machine verifies the result of each patch.
 
-const (
-	// minPatched is the size from which an archive is worth a patch, in bytes.
-	minPatched = 64 << 10
-	// patchPiece precedes the number of a piece. A patch has kindFiles, so that released programs remove it too.
-	patchPiece = "patch-"
-)
-
-func (o object) isPatch() bool {
-	return o.kind == kindFiles && strings.HasPrefix(o.name, filesPrefix(o.release, o.number)+patchPiece)
-}
-
-// sealOwnFiles returns versionDoc.OwnFiles. For a job with an invitation, the depot key is that of the invitation.
-func (s *shelf) sealOwnFiles(files *depot.KeptFiles) ([]byte, error) {
-	text, err := json.Marshal(files)
-	if err != nil {
-		return nil, err
-	}
-	return depot.Seal([]string{s.client.Depot.Key.Reader()}, text)
-}
-
-// readableFiles returns the files of a version, or nil if this command cannot read them.
-func (s *shelf) readableFiles(r *Release, v *Revision) (files *depot.KeptFiles) {
-	if v.body != nil {
-		return v.body.Files
-	}
-	uploader := r.revision(v.Files)
-	if uploader == nil {
-		return nil
-	}
-	text, err := s.client.Depot.Key.Open(uploader.OwnFiles)
-	if err != nil || json.Unmarshal(text, &files) != nil {
-		return nil
-	}
-	return files
-}
+// minPatched is the size from which an archive is worth a patch, in bytes.
+const minPatched = 64 << 10
 
 // mostInstalled returns a version with the files that most of the machines have, or nil. In a tie, the later files win.
-func (r *Release) mostInstalled(machines []*machine) (most *Revision) {
+func mostInstalled(r *history.Release, machines []*history.Machine) (most *history.Revision) {
 	counts := map[int64]int{}
 	for _, m := range machines {
-		v := r.revision(m.has(r.Name).Number)
+		v := r.Revision(m.Installed(r.Name).Number)
 		if v == nil || v.Files == 0 {
 			continue
 		}
@@ -71,19 +38,19 @@ func (r *Release) mostInstalled(machines []*machine) (most *Revision) {
 }
 
 // addPatch gives a new version or promotion the patch from what most of its machines have.
-func (s *sender) addPatch(ctx context.Context, r *Release, d *delivery) {
-	v := d.version
-	installed := r.mostInstalled(d.machines)
-	if installed == nil || v.body.Files == nil || v.body.Files.SizeBytes < minPatched {
+func (s *sender) addPatch(ctx context.Context, r *history.Release, d *planner.Delivery) {
+	v := d.Version
+	installed := mostInstalled(r, d.Machines)
+	if installed == nil || v.Content.Files == nil || v.Content.Files.SizeBytes < minPatched {
 		return
 	}
-	base := s.shelf.readableFiles(r, installed)
+	base := s.shelf.ReadableFiles(r, installed)
 	if base == nil {
 		s.client.Progress.Notef("fleet: machines download all of %s, because this job cannot read the files of %s", v.Mark(), installed.Mark())
 		return
 	}
-	hasPatch := v.body.Patch != nil && v.body.Patch.Base == base.SHA256
-	if hasPatch || base.SHA256 == v.body.Files.SHA256 {
+	hasPatch := v.Content.Patch != nil && v.Content.Patch.Base == base.SHA256
+	if hasPatch || base.SHA256 == v.Content.Files.SHA256 {
 		return
 	}
 	switch err := s.storePatch(ctx, r, d, base); {
@@ -94,21 +61,21 @@ func (s *sender) addPatch(ctx context.Context, r *Release, d *delivery) {
 	}
 }
 
-func (s *sender) storePatch(ctx context.Context, r *Release, d *delivery, base *depot.KeptFiles) error {
-	v := d.version
+func (s *sender) storePatch(ctx context.Context, r *history.Release, d *planner.Delivery, base *depot.KeptFiles) error {
+	v := d.Version
 	var scratch scratchFiles
 	defer scratch.close()
-	from, err := scratch.copyArchive(base.Open(ctx, s.shelf.store), base)
+	from, err := scratch.copyArchive(base.Open(ctx, s.shelf.Store), base)
 	if err != nil {
 		return err
 	}
-	target := v.body.Files.Open(ctx, s.shelf.store)
-	if !d.files.Empty() {
-		local, done := batch.Archive(d.files)
+	target := v.Content.Files.Open(ctx, s.shelf.Store)
+	if d.FromDraft {
+		local, done := batch.Archive(s.draftFiles)
 		defer done()
 		target = local
 	}
-	to, err := scratch.copyArchive(target, v.body.Files)
+	to, err := scratch.copyArchive(target, v.Content.Files)
 	if err != nil {
 		return err
 	}
@@ -116,15 +83,15 @@ func (s *sender) storePatch(ctx context.Context, r *Release, d *delivery, base *
 	if err != nil {
 		return err
 	}
-	room, err := s.shelf.room(ctx)
+	room, err := s.shelf.Room(ctx)
 	if err != nil {
 		return err
 	}
-	kept, err := depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number)+patchPiece, made)
+	kept, err := depot.KeepFiles(ctx, s.shelf.Store, room, history.FilesPrefix(v.Release, v.Number)+history.PatchPiece, made)
 	if err != nil {
 		return errors.Join(err, s.dropFiles(ctx, r, kept))
 	}
-	v.body.Patch = &depot.KeptPatch{KeptFiles: *kept, Base: base.SHA256}
+	v.Content.Patch = &depot.KeptPatch{KeptFiles: *kept, Base: base.SHA256}
 	return nil
 }
 

@@ -16,6 +16,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/release/storage"
 )
 
 // Sent is a batch that a command has submitted.
@@ -30,107 +33,111 @@ type Sent struct {
 // sender turns deliveries into batches, and submits them.
 type sender struct {
 	client *batch.Client
-	shelf  *shelf
-	sets   map[*Release]map[setID]*eachSet
+	shelf  *storage.Shelf
+	sets   map[*history.Release]map[history.SetID]*storage.EntrySet
+
+	draftFiles batch.LocalFiles // see delivery.FromDraft
 }
 
-func newSender(client *batch.Client, s *shelf) *sender {
-	return &sender{client, s, map[*Release]map[setID]*eachSet{}}
+func newSender(client *batch.Client, s *storage.Shelf) *sender {
+	return &sender{client: client, shelf: s, sets: map[*history.Release]map[history.SetID]*storage.EntrySet{}}
 }
 
 // entriesOf returns nil for a version without --each. Versions that share their entries get the same set.
-func (s *sender) entriesOf(r *Release, v *Revision) *eachSet {
+func (s *sender) entriesOf(r *history.Release, v *history.Revision) *storage.EntrySet {
 	if v.Entries == 0 {
 		return nil
 	}
 	if s.sets[r] == nil {
-		s.sets[r] = map[setID]*eachSet{}
+		s.sets[r] = map[history.SetID]*storage.EntrySet{}
 	}
-	if s.sets[r][v.setID] == nil {
-		s.sets[r][v.setID] = newEachSet(s.shelf, r, v.setID, time.Now())
+	if s.sets[r][v.SetID] == nil {
+		s.sets[r][v.SetID] = storage.NewEntrySet(s.shelf, r, v.SetID, time.Now())
 	}
-	return s.sets[r][v.setID]
+	return s.sets[r][v.SetID]
 }
 
-func (s *sender) withLinks(machines []*machine) ([]lookup.Machine, error) {
+func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error) {
 	named := make([]wire.MachinePlace, len(machines))
 	for i, m := range machines {
-		named[i] = wire.MachinePlace{Name: m.label(), ID: m.ID}
+		named[i] = wire.MachinePlace{Name: m.DisplayName(), ID: m.ID}
 	}
 	return lookup.WithLinks(s.client.Plane, named)
 }
 
 // newRequest returns the request for a delivery. It has one job.
-func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (request batch.Request, err error) {
-	v := d.version
-	request = batch.Request{Batch: v.batchID(), Pacing: d.body.Pacing, About: d.body.Machines.about(v.Mark()), Needs: "releases"}
-	if d.catchesUp {
+func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.Delivery) (request batch.Request, err error) {
+	v := d.Version
+	request = batch.Request{Batch: v.BatchID(), Pacing: d.Content.Pacing, About: d.Content.Machines.About(v.Mark()), Needs: "releases"}
+	if d.CatchesUp {
 		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
-		request.About.CatchesUp = !v.removes()
+		request.About.CatchesUp = !v.Removes()
 	}
-	if r.rings && r.planeHasRings {
-		request.About.Ring = d.ring()
+	if r.HasRings && r.PlaneHasRings {
+		request.About.Ring = ring(d)
 	}
-	if d.continues != nil {
+	if d.Continues != nil {
 		if err := s.continueBatch(ctx, d, &request); err != nil {
 			return request, err
 		}
 	}
-	job := d.body.job()
+	job := batch.Job{Work: d.Content.Work, Values: batch.Values{Env: d.Content.Env, Input: d.Content.Input}}
 	job.FirstOrder = request.Batch
-	job.Author = v.author()
-	job.WithEach = d.withEach
-	job.ExpiryChosen = d.expiryChosen
-	job.Files = d.files
-	job.SecretEnv = v.body.hasSecretEnv()
-	job.WindowChosen = d.windowChosen
-	job.Updates = map[string]bool{}
-	for _, m := range d.machines {
-		job.Updates[m.ID] = d.changesVersion() && m.has(r.Name).Version != ""
+	job.Author = v.AuthorKey()
+	job.WithEach = d.WithEach
+	job.ExpiryChosen = d.ExpiryChosen
+	if d.FromDraft {
+		job.Files = s.draftFiles
 	}
-	job.Filter = d.body.Machines.filter()
+	job.SecretEnv = v.Content.HasSecretEnv()
+	job.WindowChosen = d.WindowChosen
+	job.Updates = map[string]bool{}
+	for _, m := range d.Machines {
+		job.Updates[m.ID] = d.ChangesVersion() && m.Installed(r.Name).Version != ""
+	}
+	job.Filter = d.Content.Machines.Filter()
 	if v.Entries != 0 {
 		job.Each = s.eachSource(ctx, r, v)
 	}
-	if v.Files != 0 && !d.uploadsOwnFiles {
+	if v.Files != 0 && !d.UploadsOwnFiles {
 		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-			return v.body.Files.Offer(ctx, s.shelf.store, room, s.client.Depot.Route, v.body.Patch)
+			return v.Content.Files.Offer(ctx, s.shelf.Store, room, s.client.Depot.Route, v.Content.Patch)
 		}
 	}
-	job.Machines, err = s.withLinks(d.machines)
+	job.Machines, err = s.withLinks(d.Machines)
 	request.Jobs = []batch.Job{job}
 	return request, err
 }
 
 // chooseWindow gives the orders the window that the person has typed. Otherwise it names the window of their version.
-func (s *sender) chooseWindow(d *delivery, typed orderspec.Window) error {
-	if kept := d.body.Work.Window; !typed.DailySet && !kept.IsZero() {
-		s.client.Progress.Notef("fleet: the orders of %s wait for its window %s; to start at once, add --window any", d.version.Mark(), kept)
+func (s *sender) chooseWindow(d *planner.Delivery, typed orderspec.Window) error {
+	if kept := d.Content.Work.Window; !typed.DailySet && !kept.IsZero() {
+		s.client.Progress.Notef("fleet: the orders of %s wait for its window %s; to start at once, add --window any", d.Version.Mark(), kept)
 	}
-	followsLabels := !typed.DailySet && d.body.Work.Window.IsZero() && d.changesVersion()
-	if followsLabels && slices.ContainsFunc(d.machines, func(m *machine) bool { return m.Labels[standing.WindowLabel] != "" }) {
+	followsLabels := !typed.DailySet && d.Content.Work.Window.IsZero() && d.ChangesVersion()
+	if followsLabels && slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return m.Labels[standing.WindowLabel] != "" }) {
 		s.client.Progress.Notef("fleet: machines change their version only in their %s; to start at once, add --window any", standing.WindowLabel)
 	}
-	d.windowChosen = typed.DailySet
-	return typed.ApplyDaily(&d.body.Work)
+	d.WindowChosen = typed.DailySet
+	return typed.ApplyDaily(&d.Content.Work)
 }
 
 // ring tells the plane what it needs for its page of releases.
-func (d *delivery) ring() *wire.ReleaseRing {
-	v := d.version
-	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.repeats}
+func ring(d *planner.Delivery) *wire.ReleaseRing {
+	v := d.Version
+	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.Repeats}
 	if v.Promotes != 0 {
 		ring.Promotion = v.Number
 	}
-	for _, part := range d.body.Machines.parts() {
+	for _, part := range d.Content.Machines.Parts() {
 		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{Selector: part.Selector, Names: part.Names, Except: part.Except})
 	}
 	return ring
 }
 
 // continueBatch makes a request add its orders to a batch that the plane has.
-func (s *sender) continueBatch(ctx context.Context, d *delivery, request *batch.Request) error {
-	live := d.continues
+func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request *batch.Request) error {
+	live := d.Continues
 	request.Batch = live.ID
 	request.Submitter = live.Submitter
 	request.Pacing = live.Pacing
@@ -139,21 +146,21 @@ func (s *sender) continueBatch(ctx context.Context, d *delivery, request *batch.
 		request.Members[o.Machine] = true
 		return nil
 	})
-	request.Round = roundFor(live, request.Members, d.machines)
+	request.Round = planner.RoundFor(live, request.Members, d.Machines)
 	return err
 }
 
 // prepared is a delivery whose orders are checked, and ready to be signed.
 type prepared struct {
-	*delivery
+	*planner.Delivery
 	request batch.Request
 	orders  *batch.Plan
-	frozen  []*machine // they have left the delivery
+	frozen  []*history.Machine // they have left the delivery
 }
 
 // prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
-func (s *sender) prepare(ctx context.Context, r *Release, d *delivery) (*prepared, error) {
-	frozen := d.dropFrozen()
+func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Delivery) (*prepared, error) {
+	frozen := d.DropFrozen()
 	request, err := s.newRequest(ctx, r, d)
 	if err != nil {
 		return nil, err
@@ -169,9 +176,9 @@ func (s *sender) prepare(ctx context.Context, r *Release, d *delivery) (*prepare
 }
 
 // storeForOrders writes what the depot must have before the plane gets further orders for a version.
-func (s *sender) storeForOrders(ctx context.Context, r *Release, ready *prepared) error {
-	if ready.continues != nil { // a new round hides the earlier results
-		if err := s.shelf.writeVerdict(ctx, r, ready.version); err != nil {
+func (s *sender) storeForOrders(ctx context.Context, r *history.Release, ready *prepared) error {
+	if ready.Continues != nil { // a new round hides the earlier results
+		if err := s.shelf.WriteVerdict(ctx, r, ready.Version); err != nil {
 			return err
 		}
 	}
@@ -179,7 +186,7 @@ func (s *sender) storeForOrders(ctx context.Context, r *Release, ready *prepared
 }
 
 // send submits the batch of a version that the depot has.
-func (s *sender) send(ctx context.Context, r *Release, ready *prepared) (Sent, error) {
+func (s *sender) send(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
 	if err := s.storeForOrders(ctx, r, ready); err != nil {
 		return Sent{}, err
 	}
@@ -187,7 +194,7 @@ func (s *sender) send(ctx context.Context, r *Release, ready *prepared) (Sent, e
 }
 
 func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
-	v, request := ready.version, ready.request
+	v, request := ready.Version, ready.request
 	sent := Sent{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
 	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // the long form is right in any case
 		sent.Batch = request.Submitter + ":" + sent.Batch
@@ -198,8 +205,8 @@ func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
 }
 
 // checkOwnLimits keeps a job from publishing what its machines would refuse.
-func (s *sender) checkOwnLimits(r *Release, job *batch.Job) error {
-	own, err := s.shelf.ownKey(r)
+func (s *sender) checkOwnLimits(r *history.Release, job *batch.Job) error {
+	own, err := s.shelf.OwnKey(r)
 	if err != nil {
 		return err
 	}

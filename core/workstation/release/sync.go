@@ -6,39 +6,25 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/release/storage"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Sync has the options of Book.Sync.
+// Sync has the options of Book.Sync. With Again, Each or AcceptGap, the Book must have one release.
 type Sync struct {
-	Failed    bool          // repeat orders that have failed
-	Each      batch.EachDir // entries to add first, or ""; the Book must have one release
-	WithEach  bool
-	AcceptGap bool            // first accept the loss of the revisions that the depot lacks; the Book must have one release
-	Only      map[string]bool // the IDs of the machines; nil for all
-	Prunes    bool            // remove old documents in spite of Only
-	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
-	Again  *Selection
-	Window orderspec.Window // only its Daily counts, and only with Again
-	// Relabel is the command's change of labels for the machines in Only, or nil. A dry run assumes it.
-	Relabel *wire.LabelRequest
-	// EarlierLabels has the signed labels before that change, by machine ID.
-	EarlierLabels map[string]map[string]string
+	planner.Request
+	Each      batch.EachDir // entries to add first, or ""; with Again, they replace the machines' entries
+	AcceptGap bool          // first accept the loss of the revisions that the depot lacks
+	Prunes    bool          // remove old documents in spite of Only
 	// Show gets the plan of each release before its orders are submitted. It can be nil.
-	Show func(*Plan)
-
-	kept map[int64]bool // the numbers of the versions that have just got a new author
-	// hotfixes has the versions whose waiting orders this sync replaces, although their machines are frozen.
-	hotfixes map[*machine][]*Revision
+	Show func(*planner.Preview)
 }
-
-func (s Sync) concerns(m *machine) bool { return s.Only == nil || s.Only[m.ID] }
 
 // Step is what a Sync has done for one version, or why it could do nothing.
 type Step struct {
@@ -52,20 +38,8 @@ type Step struct {
 	// Cancelled names the machines whose waiting orders were cancelled, because they no longer apply.
 	Cancelled []string          `json:"cancelled,omitempty"`
 	ExpiresAt wire.Time         `json:"expires_at,omitzero"`
-	Missed    []Miss            `json:"missed,omitempty"`
+	Missed    []planner.Miss    `json:"missed,omitempty"`
 	Error     *wire.ErrorDetail `json:"error,omitempty"`
-}
-
-// Miss is a machine that has got no order.
-type Miss struct {
-	Machine string           `json:"machine"`
-	Error   wire.ErrorDetail `json:"error"`
-	wire.MachineRef
-}
-
-func detailOf(err error) wire.ErrorDetail {
-	f := fault.Of(err)
-	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
 }
 
 // Sync works on the releases in their sequence. A failure of one does not stop the others. If the client has DryRun,
@@ -80,7 +54,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	}
 	releases := b.releases
 	if len(releases) > 0 {
-		if err := b.shelf.requireFull(releases[0], "catching up"); err != nil {
+		if err := b.shelf.RequireFull(releases[0], "catching up"); err != nil {
 			return nil, err
 		}
 	}
@@ -107,26 +81,26 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return steps, ctx.Err()
 		}
 		if err != nil {
-			steps = append(steps, Step{Release: r.Name, Machines: []string{}, Error: new(detailOf(err))})
+			steps = append(steps, Step{Release: r.Name, Machines: []string{}, Error: new(planner.DetailOf(err))})
 		}
 	}
 	return steps, nil
 }
 
 // addEntries adds a directory's new entries to the latest version, and to the versions that new machines get.
-func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
-	if err := cmp.Or(r.checkComplete(), r.CheckExists()); err != nil {
+func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) error {
+	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
 		return err
 	}
 	// A held version of another ring gets no orders, so it must not keep the entries from the other versions.
-	usable := slices.DeleteFunc(r.inForce(), func(v *Revision) bool { return r.checkNotHeld(v) != nil })
-	versions := slices.DeleteFunc(append([]*Revision{r.latest()}, usable...), func(v *Revision) bool { return v.Entries == 0 })
+	usable := slices.DeleteFunc(r.InForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
+	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
 	if len(versions) == 0 {
-		return errNoEntries(r.latest())
+		return planner.ErrNoEntries(r.Latest())
 	}
-	fresh := map[string]eachEntry{}
+	fresh := map[string]storage.Entry{}
 	for i, v := range versions {
-		if err := r.checkNotHeld(v); err != nil {
+		if err := r.CheckNotHeld(v); err != nil {
 			return err
 		}
 		set := b.sender.entriesOf(r, v)
@@ -134,12 +108,12 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 		if i == 0 {
 			err = b.sender.addEntries(ctx, r, v, opts.Each)
 		} else {
-			_, err = set.addMissing(ctx, opts.Each)
+			_, err = set.AddMissing(ctx, opts.Each)
 		}
 		if err != nil {
 			return err
 		}
-		maps.Copy(fresh, set.newEntries)
+		maps.Copy(fresh, set.Added)
 	}
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
@@ -155,13 +129,9 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	return nil
 }
 
-func errNoEntries(v *Revision) error {
-	return fault.Usagef("%s has no entries", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
-}
-
 func (s *Step) add(e *batch.Addressee) {
 	if e.Err != nil {
-		s.Missed = append(s.Missed, Miss{e.Label(), detailOf(e.Err), wire.RefTo(e.ID, e.Name)})
+		s.Missed = append(s.Missed, planner.Miss{Machine: e.Label(), Error: planner.DetailOf(e.Err), MachineRef: wire.RefTo(e.ID, e.Name)})
 		return
 	}
 	s.Machines = append(s.Machines, e.Label())
@@ -170,14 +140,14 @@ func (s *Step) add(e *batch.Addressee) {
 
 // HasFailed reports whether a machine lacks its order for a reason that needs a person. A withheld entry is no such reason.
 func (s Step) HasFailed() bool {
-	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m Miss) bool { return m.Error.Code != orderspec.CodeWithheld })
+	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
 // assumeLabels applies Sync.Relabel to this command's copy of the machines.
 func (b *Book) assumeLabels(opts Sync) {
 	b.client.AssumedLabels = map[string]map[string]string{}
 	for _, r := range b.releases {
-		for _, m := range keep(r.machines, opts.concerns) {
+		for _, m := range history.Filter(r.Machines, opts.Concerns) {
 			m.Labels = relabelled(m.Labels, opts.Relabel)
 			b.client.AssumedLabels[m.ID] = m.Labels
 		}

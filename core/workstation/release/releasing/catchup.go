@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -88,7 +89,7 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 
 func lacksNewAgent(s release.Step) bool {
 	return (s.Error != nil && s.Error.Code == tooold.CodeAgent) ||
-		slices.ContainsFunc(s.Missed, func(m release.Miss) bool { return m.Error.Code == tooold.CodeAgent })
+		slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code == tooold.CodeAgent })
 }
 
 // keepWithEach adds --with-each to the command that adds a missing entry. Without it, that command would leave no order.
@@ -121,9 +122,9 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{WithEach: o.WithEach, Only: o.machines, Prunes: true, Relabel: o.Relabel, EarlierLabels: o.EarlierLabels}
+	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines, Relabel: o.Relabel, EarlierLabels: o.EarlierLabels}}
 	if o.ShowsPlan {
-		opts.Show = func(plan *release.Plan) {
+		opts.Show = func(plan *planner.Preview) {
 			ShowSync(c, plan, dryRun)
 			o.addChanges(plan)
 		}
@@ -134,15 +135,15 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 // Changes returns what the plans of Leave do to the machine with this ID. It needs ShowsPlan.
 func (o *CatchUp) Changes(machine string) []wire.FieldChange { return o.changes[machine] }
 
-func (o *CatchUp) addChanges(plan *release.Plan) {
+func (o *CatchUp) addChanges(plan *planner.Preview) {
 	if o.changes == nil {
 		o.changes = map[string][]wire.FieldChange{}
 	}
 	for _, one := range plan.Outcomes {
 		switch one.Action {
-		case release.Installs, release.Leaves:
+		case planner.Installs, planner.Leaves:
 			o.changes[one.ID] = append(o.changes[one.ID], wire.FieldChange{Field: "release." + plan.Version.Name, From: one.From, To: one.To})
-		case release.CancelsOrder:
+		case planner.CancelsOrder:
 			o.changes[one.ID] = append(o.changes[one.ID], wire.FieldChange{Field: "order." + plan.Version.Name, From: one.To})
 		}
 	}
@@ -179,11 +180,11 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		default:
 			c.Notef("left %s for %s, until %s (batch %s)", what, view.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), view.Clean(s.Batch))
 		}
-		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m release.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
+		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m planner.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
 		for len(missed) > 0 {
 			why := missed[0].Error
 			var names []string
-			missed = slices.DeleteFunc(missed, func(m release.Miss) bool {
+			missed = slices.DeleteFunc(missed, func(m planner.Miss) bool {
 				same := m.Error.Message == why.Message
 				if same {
 					names = append(names, m.Machine)

@@ -12,13 +12,14 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // Show prints a plan and its warnings on standard error. With --json, it prints only the warnings.
 func Show(c *command.Call, plan *release.Plan) {
 	if !c.WantsJSON() {
-		showChanges(c, plan)
+		showChanges(c, &plan.Preview)
 	}
 	for _, warning := range plan.Warnings {
 		c.Notef("fleet: %s", warning)
@@ -29,9 +30,9 @@ func Show(c *command.Call, plan *release.Plan) {
 }
 
 // ShowSync is Show for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
-func ShowSync(c *command.Call, plan *release.Plan, dryRun bool) {
-	changes := plan.Has(release.Installs, release.RenewsCheck, release.Leaves, release.CancelsOrder)
-	if !c.WantsJSON() && (changes || (dryRun && plan.Has(release.Skipped))) {
+func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
+	changes := plan.Has(planner.Installs, planner.RenewsCheck, planner.Leaves, planner.CancelsOrder)
+	if !c.WantsJSON() && (changes || (dryRun && plan.Has(planner.Skipped))) {
 		c.Notef("plan for %s:", plan.Version.Name)
 		showChanges(c, plan)
 	}
@@ -40,7 +41,7 @@ func ShowSync(c *command.Call, plan *release.Plan, dryRun bool) {
 	}
 }
 
-func showChanges(c *command.Call, plan *release.Plan) {
+func showChanges(c *command.Call, plan *planner.Preview) {
 	changes := plan.Changes()
 	width := 0
 	for _, change := range changes {
@@ -59,11 +60,11 @@ func showChanges(c *command.Call, plan *release.Plan) {
 }
 
 // headOf returns the first column of a plan's line.
-func headOf(e release.Effect) string {
+func headOf(e planner.Effect) string {
 	switch e.Action {
-	case release.Installs, release.Leaves:
+	case planner.Installs, planner.Leaves:
 		return cmp.Or(e.From, "none") + " -> " + cmp.Or(e.To, "none")
-	case release.RenewsCheck, release.CancelsOrder:
+	case planner.RenewsCheck, planner.CancelsOrder:
 		return string(e.Action) + " " + cmp.Or(e.To, "removal")
 	}
 	return string(e.Action)
@@ -71,7 +72,7 @@ func headOf(e release.Effect) string {
 
 // Foretell returns an error if the real command would fail for some machines. It ends a dry run.
 func Foretell(plan *release.Plan) error {
-	failed := slices.DeleteFunc(slices.Clone(plan.Outcomes), func(o release.Outcome) bool { return o.Err == nil })
+	failed := slices.DeleteFunc(slices.Clone(plan.Outcomes), func(o planner.Outcome) bool { return o.Err == nil })
 	if len(failed) == 0 {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 // Following says how a command reports on a batch.
@@ -65,7 +66,7 @@ func conclude(ctx context.Context, c *command.Call, book *release.Book, sent rel
 }
 
 // ListIfAny is release.ListIfAny for a command that has no client for orders.
-func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]release.Summary, error) {
+func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]planner.Summary, error) {
 	if !p.Team().Mode().HasChain() {
 		return nil, nil
 	}

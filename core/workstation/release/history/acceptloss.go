@@ -1,0 +1,77 @@
+package history
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Span has the numbers from First to Last, inclusive.
+type Span struct {
+	First int64 `json:"first"`
+	Last  int64 `json:"last"`
+}
+
+// IndexWithoutGaps returns the index that accepts the loss of the revisions from a number on.
+func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
+	index := IndexDoc{Header: h, From: from, Lost: []Span{{max(from, r.Head()+1), h.Number}}}
+	for _, v := range r.Revisions {
+		index.Kept = append(index.Kept, v.Number)
+	}
+	for _, g := range r.Gaps {
+		if g.Number < from {
+			index.Kept = append(index.Kept, g.Number)
+		} else if g.Number < r.Head() {
+			index.Lost = append(index.Lost, Span{g.Number, g.Number})
+		}
+	}
+	return index
+}
+
+// DescribeLoss tells a person about the gaps from a number on, and what follows from accepting them.
+func (r *Release) DescribeLoss(from int64) (lines []string) {
+	for _, g := range slices.Backward(r.Gaps) {
+		if g.Number < from {
+			continue
+		}
+		line := "The depot has lost " + r.nameOf(g)
+		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Number == g.Number }); len(having) > 0 {
+			line += "; it stays on " + view.Names(NamesOf(having)) + " until the next version"
+		}
+		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Entry == g.Number }); len(having) > 0 {
+			line += "; its files of --each stay on " + view.Names(NamesOf(having))
+		}
+		lines = append(lines, line+".")
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	if !r.Exists() {
+		return append(lines, fmt.Sprintf("  No version of %s is left for other machines. Publish it again, with --each if it had such files.", r.Name))
+	}
+	return append(lines, "  Other and new machines get the good versions that the depot has: fleet release ls "+r.Name)
+}
+
+// LostSpans returns the numbers whose loss members have accepted.
+func (r *Release) LostSpans() (all []Span) {
+	for _, index := range r.Indexes {
+		for _, s := range index.Lost {
+			if !slices.Contains(all, s) {
+				all = append(all, s)
+			}
+		}
+	}
+	return all
+}
+
+// IsLost reports whether a member has accepted the loss of the revision with this number.
+func (r *Release) IsLost(number int64) bool {
+	covers := func(s Span) bool { return s.First <= number && number <= s.Last }
+	return slices.ContainsFunc(r.LostSpans(), covers) && r.WasRemoved(number) && r.Revision(number) == nil
+}
+
+// HasLossAfter reports whether a member has accepted a loss since a revision was signed.
+func (r *Release) HasLossAfter(v *Revision) bool {
+	return slices.ContainsFunc(r.LostSpans(), func(s Span) bool { return s.Last > v.Number })
+}

@@ -1,0 +1,54 @@
+package history_test
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+)
+
+func TestAcceptedLossExcusesNoOtherRevision(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		seen             int64
+		hides, isStopped bool
+	}{
+		"lost":                    {seen: 12},
+		"only a sleeper knows it": {seen: 15},
+		"before the backup":       {seen: 5, isStopped: true},
+		"after the acceptance":    {seen: 21, isStopped: true},
+		"hidden afterwards":       {seen: 12, hides: true, isStopped: true},
+	} {
+		r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk")
+		r.Gaps = []history.Gap{{Number: min(c.seen, 12)}}
+		r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 10)}
+		if c.hides {
+			r.Revisions = r.Revisions[1:]
+		}
+		r.Gaps = r.FindGaps([]history.Sighting{{By: "pilot", Mark: wire.ReleaseMark{Name: r.Name, Number: c.seen}}}, wire.ReleaseReport{})
+		if r.IsComplete() == c.isStopped {
+			t.Errorf("%s: the gaps are %v", name, r.Gaps)
+		}
+	}
+}
+
+func TestGapOfAnotherRingDoesNotChangeFate(t *testing.T) {
+	for ring, isConcerned := range map[string]bool{"ring=beta": false, "role=kiosk": true} {
+		r := historytest.WithRings("v1 good role=kiosk", "v2 good ring=beta", "v3 good ring=beta", "v4 failed "+ring)
+		before := r.FateOf(r.Mark(), r.Latest())
+		r.Gaps = []history.Gap{{Number: 2}}
+		r.Revision(3).Lost = []int64{2}
+		if after := r.FateOf(r.Mark(), r.Latest()); (after != before) != isConcerned {
+			t.Errorf("%s: %s", ring, after)
+		}
+	}
+}
+
+func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
+	r := historytest.WithRings("v1 good role=kiosk")
+	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 10)}
+	r.Gaps = r.FindGaps([]history.Sighting{{By: "this computer", Mark: wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
+	if r.IsComplete() {
+		t.Error("a colleague who knows the revision sees no gap")
+	}
+}

@@ -1,0 +1,68 @@
+package history
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Authored is a version that relies on a key.
+type Authored struct {
+	Version wire.ReleaseMark
+	Good    bool
+	Did     string             // what the key did to the version, such as "published it"
+	Checks  []string           // the names of the machines that run a check that the key wrote
+	Unbound []string           // likewise, where the check does not end with the key
+	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
+}
+
+// ReliesOn reports whether a revision would be held after the removal of these keys.
+func (r *Release) ReliesOn(v *Revision, keys []string) bool { return r.PartOf(v, keys) != "" }
+
+// PartOf returns Authored.Did for a revision, or "" if the revision does not rely on these keys.
+func (r *Release) PartOf(v *Revision, keys []string) string {
+	addsEntries := func(o Object) bool {
+		return o.Kind == KindEntries && v.Uses(o) && slices.Contains(keys, r.Rights.SignerOf(o))
+	}
+	switch {
+	case v.Removes():
+		return ""
+	case v.IsBy(keys) && v.Promotes != 0:
+		return "promoted it"
+	case v.IsBy(keys) && !v.NewEntries:
+		return "published or kept it"
+	case v.IsBy(keys), slices.ContainsFunc(r.Objects, addsEntries):
+		return "signed its files of --each"
+	case IsGood(v) && v.Verdict != nil && slices.Contains(keys, v.Verdict.Signer):
+		return "signed that it is good"
+	}
+	return ""
+}
+
+// AddMachinesTo adds the machines that run the check of a version, or wait for it.
+func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
+	for _, m := range r.Machines {
+		switch has := m.Installed(r.Name); {
+		case has.Number != v.Number || !v.HasCheck():
+		case has.CheckUnbound || !m.Report.Rings: // an agent without rings knows no authors either
+			work.Unbound = append(work.Unbound, m.DisplayName())
+		default:
+			work.Checks = append(work.Checks, m.DisplayName())
+		}
+		for _, o := range m.WaitingFor(r.Name) {
+			if *o.Release == v.Mark() {
+				work.Waiting = append(work.Waiting, o)
+			}
+		}
+	}
+}
+
+// WasAllowed reports whether the author of a version has ever had the right to publish its work.
+func (r *Release) WasAllowed(v *Revision) bool {
+	if v.Content == nil {
+		return false
+	}
+	sample := v.Content.Work.Sample(v.Content.Env, v.Content.Input, r.Rights.Now)
+	return slices.ContainsFunc(r.Rights.past[v.AuthorKey()], func(key wire.Signer) bool { return order.WithinLimits(key, sample) == nil })
+}

@@ -1,0 +1,50 @@
+// Package history has what a team has signed about a release, and what follows from it: the state of each version, the
+// rights of each key, and what the depot must keep. It reads and writes nothing.
+//
+// # Terms
+//
+// A release is a chain of revisions. A revision is a version, a promotion of a version to more machines, new entries for
+// some machines, or the removal of the release. Its number is the time of signing. A rollback publishes an earlier version
+// under a new number. A ring is the machines that one selection chooses. A pilot is a machine that gets a version before
+// its promotion. An entry is one machine's file of --each, usually a secret, and a set is the entries that were published
+// together. A member has a full key, and a job has a limited key. A verdict is a signed record of a version's state, and a
+// claim is a job's verdict. Each retry of a version's batch begins a new round. A mark is the name and number that
+// machines see; a promotion has the mark of its version.
+//
+// # The life of a version
+//
+// A version begins as unproven. It becomes good when its canaries have signed their success; without --canary, one
+// machine is enough. Each command works out the state again: facts.go collects the facts, and decideState in verdict.go
+// applies the first row that fits.
+//
+//	    Fact                                                                  State
+//	 1  the revision has no orders that could prove it                        good
+//	 2  a member has recorded its end, and no retry has followed              failed or cancelled
+//	 3  a later revision lists it as ended, and that verdict is missing       undecided
+//	 4  a member has run fleet release keep, and no retry has followed        good
+//	 5  a canary, or --max-failed machines, have signed a failure             failed
+//	 6  it was never good, and a job's older program has recorded its end     failed or cancelled
+//	 7  its end is reported, but no machine or member has signed that         undecided
+//	 8  its canaries have signed their success                                good
+//	 9  a present member has recorded that it is good                         good
+//	10  only a former member says it is good, and the results are gone        good, but held
+//	11  it seems to have been good, and the proof is lost                     undecided
+//	12  none of these                                                         unproven
+//
+//	State      A new machine gets       The state ends with
+//	unproven   the version before it    the results of the canaries, or a cancellation
+//	good       this version             signed failures (row 5), a cancellation, or the loss of its proof (row 11)
+//	failed     the version before it    a retry
+//	cancelled  the version before it    a retry
+//	undecided  nothing                  fleet release keep, a member's cancellation, or a retry
+//
+// With the verdict of row 9, a version no longer needs its canaries. Commands record that verdict before they delete a
+// machine or remove a trusted key (record.go). fleet team rm --distrust does not, so a version that only the removed key
+// has recorded must be proved again.
+//
+// A promotion has a state of its own, but is good only while its version is good.
+//
+// Held is not a state. A version in any state is held while its work, its verdict or its entries rely on a key that has
+// lost the right to write them (held.go). A machine that should have a held version gets nothing, until an administrator
+// keeps that version or somebody replaces it.
+package history

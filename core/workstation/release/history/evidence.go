@@ -1,0 +1,91 @@
+package history
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// Results has verified results, at most one for each machine.
+type Results []SignedResult
+
+// MaxResults limits the results in one verdict.
+const MaxResults = 4000
+
+// Add counts each machine once. It skips failures that the plane or the depot can cause, because they say nothing about the
+// version.
+func (all *Results) Add(result SignedResult) {
+	if result.Exit == wire.ExitPlaneUnreached || result.Exit == wire.ExitNotRun {
+		return
+	}
+	if !slices.ContainsFunc(*all, func(other SignedResult) bool { return other.Machine == result.Machine }) {
+		*all = append(*all, result)
+	}
+}
+
+// Successes counts the results with the exit code 0.
+func (all Results) Successes() (n int) {
+	for _, result := range all {
+		if result.Exit == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Failures counts the results with any other exit code.
+func (all Results) Failures() int { return len(all) - all.Successes() }
+
+// Evidence is what the plane and a job have shown about a version. The last four fields are zero unless its orders were read.
+type Evidence struct {
+	Claimed Results     // from Revision.claim
+	Batch   *wire.Batch // nil if the plane does not have it
+	Orders  int         // how many orders could prove the version: see ProvingOrders
+	Signed  Results     // of those orders
+	Success bool        // the plane says that one of those orders has succeeded
+	Failure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
+}
+
+// HasBatch reports whether machines must prove a revision by running its orders.
+func (v *Revision) HasBatch() bool { return !v.Removes() && !v.NewEntries && !v.NoOrders }
+
+// ProofsNeeded returns how many successes make the version good.
+func (v *Revision) ProofsNeeded() int { return max(v.Canary, 1) }
+
+// FailureLimit returns the version's --max-failed, or 0. Older programs store that value only in the body.
+func (v *Revision) FailureLimit() int {
+	if v.Content != nil {
+		return v.Content.Pacing.MaxFailed
+	}
+	return v.MaxFailed
+}
+
+// ProvingOrders returns the IDs of the orders whose results count in this round of a version's batch. A retry normally
+// starts the proof again. The first round still counts if nothing could have ended it.
+func (v *Revision) ProvingOrders(round int) []string {
+	ids := []string{orderspec.OrderID(v.BatchID(), round)}
+	canFail := v.Canary > 0 || v.FailureLimit() > 0
+	if !canFail && !v.Verdict.saysEnded() {
+		ids = append(ids, v.BatchID())
+	}
+	return ids
+}
+
+// SignedVerdict is a stored verdict with the fingerprint of its signer. Its methods accept nil, which means no verdict.
+type SignedVerdict SignedDoc[VerdictDoc]
+
+func (s *SignedVerdict) says(state string) bool { return s != nil && s.Doc.State == state }
+
+func (s *SignedVerdict) saysEnded() bool { return s.says(Failed) || s.says(Cancelled) }
+
+// covers reports whether the verdict is about this round of the batch, or a later round. A retry outdates a verdict.
+func (s *SignedVerdict) covers(round int) bool { return s != nil && s.Doc.Round >= round }
+
+func (s *SignedVerdict) signedAt() time.Time {
+	if s == nil {
+		return time.Time{}
+	}
+	return s.Doc.At
+}

@@ -1,0 +1,212 @@
+package history
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// facts is all that decides the state of a version. Each field is one observation; verdict.go has the rules.
+type facts struct {
+	needsNoProof bool // the revision has no orders that could prove it
+
+	// Machines have signed these.
+	canariesSucceeded bool
+	failureSigned     bool // enough failures to end the version, by its own pacing
+
+	// A full member has signed these. That member may have left since.
+	recordedGood     bool
+	recordedEnd      string // Failed or Cancelled, unless a retry has followed; otherwise ""
+	keptByMember     bool   // with fleet release keep, and no retry has followed
+	recorderIsMember bool   // the signer is still a full member
+
+	// These lack the signed result or verdict that would settle them.
+	resultsForgotten bool   // the plane no longer has a successful result
+	endReported      bool   // the plane, a job or a narrowed key says that the version has ended
+	oldJobEnd        string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
+	endHidden        bool   // a later revision lists the version as ended, and the depot lacks that verdict
+	seemsProved      bool   // a verdict, a later revision or the machines suggest that the version was good
+}
+
+// wasProved reports whether the version was good at some time.
+func (f facts) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
+
+// inquiry collects the facts about one version.
+type inquiry struct {
+	Evidence
+	r *Release
+	v *Revision
+}
+
+func (q inquiry) facts() facts {
+	f := facts{
+		needsNoProof:      !q.v.HasBatch(),
+		canariesSucceeded: q.provedAtPlane() || q.provedByJob(),
+		recordedGood:      q.v.Verdict.says(Good),
+		recordedEnd:       q.recordedEnd(),
+		resultsForgotten:  q.batchForgotten() || q.Batch.Counts.Succeeded == 0,
+		seemsProved:       q.seemsProved(),
+	}
+	if verdict := q.v.Verdict; verdict != nil {
+		f.keptByMember = verdict.Doc.Decided && verdict.covers(q.round())
+		f.recorderIsMember = q.r.TrustOf(verdict.Signer) == Full
+	}
+	proved := f.wasProved()
+	f.failureSigned = q.failureSigned(proved)
+	f.endReported = q.endReported(proved)
+	if proved {
+		f.endHidden = q.endHidden()
+	} else {
+		f.oldJobEnd = q.oldJobEnd()
+	}
+	return f
+}
+
+func (e Evidence) batchForgotten() bool { return e.Batch == nil }
+
+// round returns how often the batch was retried, as far as the plane knows.
+func (e Evidence) round() int {
+	if e.batchForgotten() {
+		return 0
+	}
+	return e.Batch.Round
+}
+
+// provedAtPlane reports whether the plane has enough signed successes.
+func (q inquiry) provedAtPlane() bool {
+	needed := q.v.ProofsNeeded()
+	if q.round() > 0 && q.Orders > 0 {
+		needed = min(needed, q.Orders) // a retry can have fewer orders than the version has canaries
+	}
+	return q.Signed.Successes() >= needed
+}
+
+// provedByJob reports whether the job's verdict has enough signed successes, from a round that no member has ended.
+func (q inquiry) provedByJob() bool {
+	if q.Claimed.Successes() < q.v.ProofsNeeded() {
+		return false
+	}
+	overruled := q.memberHasEnded() && q.v.Verdict.covers(q.v.Claim.Doc.Round)
+	return !overruled
+}
+
+// memberHasEnded reports whether a member has ended any round. A narrowed key does not count, because it may have written
+// the verdict after it lost that right.
+func (q inquiry) memberHasEnded() bool {
+	return q.v.Verdict.saysEnded() && !q.r.Rights.WasNarrowed(q.v.Verdict.Signer)
+}
+
+func (q inquiry) recordedEnd() string {
+	retried := !q.v.Verdict.covers(q.round())
+	if q.batchForgotten() {
+		retried = q.provedByJob() // only the job's verdict can still show a retry
+	}
+	if !q.memberHasEnded() || retried {
+		return ""
+	}
+	return q.v.Verdict.Doc.State
+}
+
+// jobReportsEnd reports whether the job's verdict ends the latest round.
+func (q inquiry) jobReportsEnd() bool {
+	round := q.round()
+	if q.v.Verdict.says(Good) {
+		round = max(round, q.v.Verdict.Doc.Round)
+	}
+	return q.v.Claim.saysEnded() && q.v.Claim.covers(round)
+}
+
+// planeReportsFailure reports whether failures have stopped the batch, or the batch has ended with nothing but failures.
+func (q inquiry) planeReportsFailure(proved bool) bool {
+	switch {
+	case q.batchForgotten():
+		return false
+	case q.Batch.State == wire.BatchFailed:
+		return true
+	case proved: // the plane may have forgotten the successes
+		return false
+	}
+	return q.Batch.State == wire.BatchDone && q.Batch.Counts.Succeeded == 0 && q.Failure
+}
+
+// failureSigned reports whether signed results confirm a failure that the job or the plane reports.
+func (q inquiry) failureSigned(proved bool) bool {
+	if q.jobReportsEnd() && q.v.isEndedBy(q.Claimed, q.v.Claim.Doc.Round, proved) {
+		return true
+	}
+	return q.planeReportsFailure(proved) && q.v.isEndedBy(q.Signed, q.round(), proved)
+}
+
+// isEndedBy reports whether the signed results of one round end a version, by the pacing that its author has signed.
+func (v *Revision) isEndedBy(signed Results, round int, proved bool) bool {
+	retriesCanaries := round > 0 && signed.Successes() < v.Canary
+	if !proved || retriesCanaries {
+		return signed.Failures() > 0 // one failed canary is enough
+	}
+	return v.FailureLimit() > 0 && signed.Failures() >= v.FailureLimit()
+}
+
+func (q inquiry) endReported(proved bool) bool {
+	endedByNarrowedKey := q.v.Verdict.saysEnded() && !q.memberHasEnded()
+	switch {
+	case endedByNarrowedKey && q.v.Verdict.covers(q.round()):
+		return true
+	case q.batchForgotten():
+		return q.jobReportsEnd()
+	}
+	return q.Batch.State == wire.BatchCancelled || q.planeReportsFailure(proved)
+}
+
+// oldJobEnd concerns the format without rings, in which a job's verdict can lack results.
+func (q inquiry) oldJobEnd() string {
+	if !q.v.Rings && q.batchForgotten() && q.jobReportsEnd() {
+		return q.v.Claim.Doc.State
+	}
+	return ""
+}
+
+func (q inquiry) endHidden() bool {
+	if !q.batchForgotten() || q.jobReportsEnd() {
+		return false // the batch or the job's verdict shows what has happened
+	}
+	lastVerdict := Later(q.v.Verdict.signedAt(), q.v.Claim.signedAt()).UnixMilli()
+	for _, other := range q.r.Revisions {
+		if other.Number <= lastVerdict {
+			break
+		}
+		if len(other.Ended) > 0 && slices.Contains(other.Ended, q.v.Number) && q.mayReportEnd(other.Signer) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayReportEnd reports whether a key's list of ended versions counts. A job speaks only for its own versions.
+func (q inquiry) mayReportEnd(signer string) bool {
+	isMember := q.r.Rights.WasFull(signer) && !q.r.Rights.WasNarrowed(signer)
+	return isMember || signer == q.v.Signer
+}
+
+func (q inquiry) seemsProved() bool {
+	v := q.v
+	namesAsGood := func(other *Revision) bool { return other.LastGood == v.Number }
+	switch {
+	case q.memberHasEnded(): // the version is being retried, and needs new proof anyway
+		return false
+	case v.Verdict.says(Good), v.Claim.says(Good), slices.ContainsFunc(q.r.Revisions, namesAsGood):
+		return true
+	case q.batchForgotten():
+		return q.installations() > 0
+	case v.Promotes != 0: // the pilots have the version without this promotion
+		return false
+	}
+	// A retry hides the earlier results. A member or a job records them first, but a person with only a token cannot.
+	unrecordedRetry := q.round() > 0 && v.Claim == nil
+	return unrecordedRetry && !q.Success && q.installations() >= v.ProofsNeeded()
+}
+
+// installations counts the machines that have the version.
+func (q inquiry) installations() int {
+	mark := q.v.Mark()
+	return len(Filter(q.r.Machines, func(m *Machine) bool { return m.Installed(mark.Name).Number == mark.Number }))
+}

@@ -1,0 +1,113 @@
+package history
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// FateOf says what has become of a version that a command has sent, or returns "". v is nil if it was removed.
+func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
+	good := slices.DeleteFunc(r.InForce(), func(v *Revision) bool { return !IsGood(v) })
+	switch {
+	case r.Latest() == nil, !r.IsComplete():
+		return ""
+	case !r.Exists():
+		return fmt.Sprintf("%s has removed %s in the meantime", r.Rights.PersonOf(r.Latest().Signer), r.Name)
+	case slices.Contains(good, v):
+		return fmt.Sprintf("%s is good; the machines that it selects get it, also if they return or come later", mark)
+	case v == nil, v != r.Latest() && (v.State == Good || bytes.Equal(v.Scope, r.Latest().Scope)):
+		return fmt.Sprintf("%s of %s is later than %s, and takes its place", r.Mark(), r.Rights.PersonOf(r.Latest().Signer), mark.Version)
+	case v.State == Good:
+		return fmt.Sprintf("%s is good, and its machines have later versions", mark)
+	case v.State == Unproven:
+		return fmt.Sprintf("%s is published, and not proved yet; fleet release ls shows its state", mark)
+	case v.State == Undecided:
+		return UndecidedError(v).Msg + "; fleet release ls shows the choices"
+	case len(good) == 0:
+		return fmt.Sprintf("%s %s, and %s has no good version", mark, StateWords(v.State), r.Name)
+	}
+	what := mark.String()
+	if v.Promotes != 0 {
+		what = "the promotion of " + what
+	}
+	fallback := good[0].Version
+	if len(good) > 1 {
+		fallback = "their last good version"
+	}
+	switch {
+	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
+		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a full member sees the next step with: fleet", what, StateWords(v.State))
+	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
+		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)
+	}
+	return fmt.Sprintf("%s %s; machines that return or come later get %s", what, StateWords(v.State), fallback)
+}
+
+// fallbacksOf returns the versions that machines get instead of a failed or cancelled version. A job cannot read selections,
+// so its result has all versions in force down to the latest version of the same ring.
+func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
+	all := r.Candidates()
+	for _, v := range r.InForce() {
+		if ended.Content == nil || slices.ContainsFunc(r.Machines, func(m *Machine) bool { return ended.Selects(m) && all.Assign(m).Target == v }) {
+			list = append(list, v)
+		}
+		if r.ringKey(v) == r.ringKey(ended) {
+			break
+		}
+	}
+	return list
+}
+
+// StateWords returns the words that follow a version in a sentence about its state.
+func StateWords(state string) string {
+	switch state {
+	case Failed:
+		return "has failed"
+	case Cancelled:
+		return "was cancelled"
+	case Undecided:
+		return "needs a decision"
+	case Unproven:
+		return "is not proved yet"
+	}
+	return "is " + state
+}
+
+// CodeUndecided is the code of the error for a version that needs a member's decision.
+const CodeUndecided = "release_undecided"
+
+// UndecidedError explains an undecided version, with the ways to decide.
+func UndecidedError(v *Revision) *fault.Error {
+	if v.Base != nil && v.Base.State == Undecided {
+		v = v.Base
+	}
+	cause := "the proof of its state is lost"
+	var steps []remedy.Step
+	if v.CanBeKept() {
+		steps = append(steps, remedy.Fix("if it is good", "release", "keep", v.Release))
+	}
+	if live := v.Batch; live != nil {
+		name := v.Submitter + ":" + v.BatchID()
+		steps = append(steps,
+			remedy.Fix("to try it again", "order", "retry", name, "--cancelled"),
+			remedy.Remove("if it is not good", "order", "cancel", name).
+				Destroying("the waiting orders of that version"),
+		)
+		if live.State == wire.BatchCancelled {
+			cause = "its batch was cancelled without a member's signature"
+		} else if live.State == wire.BatchFailed || live.Counts.Failed > 0 {
+			cause = "its batch has failed, and no signed result shows that the version is the cause (the plane or the depot can cause the exit codes 69 and 125)"
+		}
+	}
+	publish := "publish a new version"
+	if len(steps) > 0 {
+		publish = "or " + publish
+	}
+	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision, because %s; until then, its machines catch up with no version", v.Mark(), cause).
+		WithSteps(append(steps, remedy.Fix(publish))...)
+}

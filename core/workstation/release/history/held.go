@@ -1,0 +1,147 @@
+package history
+
+import (
+	"cmp"
+	"fmt"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// CodeHeld is the code of the error for a held version: see CheckNotHeld.
+const CodeHeld = "release_held"
+
+// HeldError explains why a version is held.
+func HeldError(v *Revision, format string, args ...any) *fault.Error {
+	return fault.New(fault.Refused, CodeHeld, "%s is held, because %s", v.Mark(), fmt.Sprintf(format, args...)).
+		WithSteps(
+			remedy.Fix("if you trust that version", "release", "keep", v.Release).AsAdmin(),
+			remedy.Fix("or take it back", "release", "back", v.Release),
+		)
+}
+
+// SetBody gives a version its decrypted body, and notes whether the version is damaged or held.
+func (r *Release) SetBody(v *Revision, opened Body) {
+	if v.Promotes != 0 {
+		r.setPromotion(v, opened)
+		return
+	}
+	// The limits of a key judge the work, so nothing else may decide what the orders contain.
+	opened.Work.Release = new(v.Mark())
+	opened.Work.Each = ""
+	if v.Entries != 0 {
+		opened.Work.Each = v.EachName
+	}
+	opened.Work.GuardFiles = opened.Work.GuardFiles || v.Guarded
+	matches, err := opened.Machines.Matcher()
+	if err != nil || !opened.isConsistentWith(v) {
+		v.Unreadable = fmt.Errorf("%s is damaged", v.Mark())
+		return
+	}
+	v.Content = &opened
+	v.Selects = r.WithinReach(v, matches)
+	v.Held = r.confineToAuthor(v)
+}
+
+// isConsistentWith reports whether a body has a command, and agrees with its document on whether there are files.
+func (w Body) isConsistentWith(v *Revision) bool {
+	namesFiles := len(w.Work.Files) > 0
+	hasArchive := w.Files != nil
+	hasPieces := v.Files != 0
+	return len(w.Work.Argv) > 0 && namesFiles == hasArchive && namesFiles == hasPieces
+}
+
+// confineToAuthor applies the author's present limits to the work of a version, as a machine would. Otherwise a member who
+// signs the orders would lend her rights to a job. It returns why the version is held, or nil.
+func (r *Release) confineToAuthor(v *Revision) error {
+	key, listed := teamlist.FindKey(r.Rights.Keys, v.AuthorKey())
+	if !listed {
+		return HeldError(v, "the key of %s that published it was removed", r.Rights.PersonOf(v.AuthorKey()))
+	}
+	if err := r.CheckStillFull(v); err != nil {
+		return err
+	}
+	if err := v.Content.Work.Confine(r.Rights.withEarlierScripts(key.Signer), v.Content.Env, v.Content.Input, r.Rights.Now); err != nil {
+		return HeldError(v, "it is outside the limits of %s: %s", key.Comment, err)
+	}
+	return nil
+}
+
+// CheckStillFull returns an error if only a full member may sign a revision, and its signer is no longer a full member.
+func (r *Release) CheckStillFull(v *Revision) error {
+	signsForAnother := v.Author != "" || v.Reach != ""
+	changesRings := v.Only || v.Promotes != 0
+	needsMember := signsForAnother || changesRings || v.NewEntries
+	if needsMember && r.TrustOf(v.Signer) != Full {
+		return HeldError(v, "the key of %s that changed it was removed or narrowed", r.Rights.PersonOf(v.Signer))
+	}
+	return nil
+}
+
+// WithinReach narrows a version's selection to the machines that its first author reaches.
+func (r *Release) WithinReach(v *Revision, matches func(*Machine) bool) func(*Machine) bool {
+	origin := v.Origin()
+	return func(m *Machine) bool { return matches(m) && r.Rights.Reaches(origin, m.Address) }
+}
+
+// CheckPublisher returns an error unless the key that has published a version could sign its orders today.
+func (v *Revision) CheckPublisher() error { return cmp.Or(v.Unreadable, v.Held) }
+
+// CheckEntries returns an error if a key has added entries that it could not add today. It needs only their names.
+func (r *Release) CheckEntries(v *Revision) error {
+	if v.Entries == 0 {
+		return nil
+	}
+	for _, o := range r.ObjectsOf(KindEntries, v.Entries) {
+		if signer := r.Rights.SignerOf(o); !r.Rights.MayAddEntries(signer, r.Name) {
+			return HeldError(v, "its entries come from a key of %s that was removed or narrowed", r.Rights.PersonOf(signer))
+		}
+	}
+	return nil
+}
+
+// CheckNotHeld returns an error if a version is held: its work, its verdict or its entries rely on a key that has lost the
+// right to write them. No member signs orders for a held version.
+func (r *Release) CheckNotHeld(v *Revision) error {
+	if err := v.CheckPublisher(); err != nil {
+		return err
+	}
+	if by := v.VouchedBy; by != "" && r.TrustOf(by) != Full {
+		return HeldError(v, "only a former key of %s says that it is good", r.Rights.PersonOf(by))
+	}
+	if v.Base != nil {
+		return r.CheckNotHeld(v.Base)
+	}
+	if v.Entries == 0 {
+		return nil
+	}
+	for _, revision := range r.Revisions {
+		if r.OverridesEntries(revision, v) && cmp.Or(revision.Held, r.CheckEntries(revision)) != nil {
+			return HeldError(v, "some entries come from a key of %s that was removed or narrowed", r.Rights.PersonOf(revision.Signer))
+		}
+	}
+	return r.CheckEntries(v)
+}
+
+// setPromotion is SetBody for a promotion. The work comes from the promoted version, so it stays within the limits of that
+// version's author.
+func (r *Release) setPromotion(v *Revision, opened Body) {
+	base := v.Base
+	matches, err := opened.Machines.Matcher()
+	if err == nil {
+		v.Selects = matches
+	}
+	if err != nil || base == nil || base.Content == nil || base.Mark() != v.Mark() {
+		v.Unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).WithSteps(remedy.Fix("publish a new version"))
+		return
+	}
+	work := *base.Content
+	work.Machines, work.Pacing = opened.Machines, opened.Pacing
+	work.Work.Window, work.Work.NotBefore = opened.Work.Window, opened.Work.NotBefore
+	work.Patch = cmp.Or(opened.Patch, work.Patch)
+	v.Content = &work
+	v.Files, v.SetID = base.Files, base.SetID
+	v.Selects = r.WithinReach(v, matches)
+	v.Held = r.CheckStillFull(v)
+}

@@ -1,0 +1,198 @@
+// Package historytest builds releases from short descriptions, for the tests of history and planner.
+package historytest
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// AfterLoss returns a release whose machine "pilot" has the lost version v9. A member has accepted the loss up to 20.
+func AfterLoss(revisions ...string) (r *history.Release, pilot *history.Machine) {
+	r = WithRings(revisions...)
+	pilot = r.MachineNamed("pilot")
+	pilot.Report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
+	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 0)}
+	return r, pilot
+}
+
+// EntriesFrom stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
+func EntriesFrom(r *history.Release, usual string, signers map[int64]string) {
+	for _, v := range r.Revisions {
+		if v.Entries == 0 {
+			continue
+		}
+		v.EntriesBy = cmp.Or(signers[v.Entries], usual)
+		if v.EntriesBy == "-" {
+			v.EntriesBy = usual
+			continue
+		}
+		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, Signer: history.SignerTag(v.EntriesBy)})
+	}
+}
+
+// Now is the time at which all releases of this package are read.
+var Now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// Rights has a key of each kind. Its fingerprint is its name.
+var Rights = history.NewRights([]teamlist.Key{
+	{Signer: wire.Signer{Fingerprint: "member"}},
+	LimitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
+	LimitedKey("uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
+	LimitedKey("narrowed", wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}),
+	LimitedKey("other", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
+	LimitedKey("expired", wire.SignerLimits{Until: wire.Time{Time: Now}}),
+	LimitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
+	LimitedKey("demoted", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
+	LimitedKey("local", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true, On: []string{wire.MachineTag("another")}}),
+	LimitedKey("other-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}, Files: true}),
+	{Signer: wire.Signer{Fingerprint: "promoted"}},
+}, []teamlist.Former{{Name: "gone", Fingerprint: "gone"}}, []teamlist.Key{
+	{Signer: wire.Signer{Fingerprint: "demoted"}},
+	{Signer: wire.Signer{Fingerprint: "demoted-and-gone"}},
+	LimitedKey("demoted-and-gone", wire.SignerLimits{}),
+	LimitedKey("promoted", wire.SignerLimits{}),
+	LimitedKey("gone-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
+	{Signer: wire.Signer{Fingerprint: "gone"}},
+	LimitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
+}, Now)
+
+// LimitedKey returns a key whose fingerprint is its name.
+func LimitedKey(name string, limits wire.SignerLimits) teamlist.Key {
+	return teamlist.Key{Signer: wire.Signer{Fingerprint: name, Comment: name, OrdersOnly: true, Limits: &limits}}
+}
+
+// Plain returns the release "till". Each version is "NAME STATE [SIGNER]", the earliest first and with the number 1.
+// The name "-" is a removal. The plane has the batches of all.
+func Plain(versions ...string) *history.Release {
+	r := &history.Release{Name: "till", Rights: Rights}
+	for i, text := range versions {
+		words := append(strings.Fields(text), "member")
+		doc := history.VersionDoc{Header: history.Header{Release: r.Name, Number: int64(i + 1)}, Version: strings.Trim(words[0], "-")}
+		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: words[2]})
+		v := r.Revision(doc.Number)
+		if v == nil {
+			continue
+		}
+		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
+		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Pacing: wire.Pacing{Canary: 1}, Machines: history.Selection{Except: []string{"outside"}}})
+	}
+	return r
+}
+
+// AddMachine adds a machine that has the version with this number, or none for 0. Each order is "NUMBER STATE", or empty.
+func AddMachine(r *history.Release, name string, has int64, orders ...string) *history.Machine {
+	m := &history.Machine{ID: name, Name: name}
+	if has != 0 {
+		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(has).Mark()}}
+	}
+	for _, text := range orders {
+		number, state, isOrder := strings.Cut(text, " ")
+		if !isOrder {
+			continue
+		}
+		v := r.Revision(int64(number[0] - '0'))
+		m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: state, Batch: v.BatchID(), Release: new(v.Mark())})
+	}
+	r.Machines = append(r.Machines, m)
+	return m
+}
+
+// NamesOf returns the machines' names with spaces between them.
+func NamesOf(machines []*history.Machine) string {
+	var names []string
+	for _, m := range machines {
+		names = append(names, m.Name)
+	}
+	return strings.Join(names, " ")
+}
+
+// CodeOf returns the code of an error, or "" for nil.
+func CodeOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fault.Of(err).Code
+}
+
+// NumberOf returns the number of a revision, or 0 for nil.
+func NumberOf(v *history.Revision) int64 {
+	if v == nil {
+		return 0
+	}
+	return v.Number
+}
+
+// WithRings returns the release "till" of an upgraded team, with the new machines "stable", "pilot" and "office". Each
+// revision is "NAME STATE SELECTOR [only|old|promotion|entries|each]", the earliest first and with the number 1.
+func WithRings(revisions ...string) *history.Release {
+	r := &history.Release{Name: "till", Rights: Rights, HasRings: true, PlaneHasRings: true}
+	for i, text := range revisions {
+		words := append(strings.Fields(text), "")
+		kind := words[3]
+		doc := history.VersionDoc{Header: history.Header{Release: r.Name, Number: int64(i + 1)}, Version: words[0], Rings: kind != "old", Previous: int64(i), Scope: []byte(words[2])}
+		doc.Only, doc.NewEntries = kind == "only", kind == "entries"
+		if kind == "promotion" {
+			doc.Promotes = r.LastNamed(doc.Version).Number
+		}
+		if kind == "entries" || kind == "each" {
+			doc.Entries = doc.Number
+		}
+		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "member"})
+		v := r.Revisions[0]
+		v.Base = r.Revision(v.Promotes)
+		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
+		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: history.Selection{Selector: words[2]}})
+	}
+	r.JudgePromotions()
+	AddMachine(r, "stable", 0).Labels = map[string]string{"role": "kiosk", "site": "north"}
+	AddMachine(r, "pilot", 0).Labels = map[string]string{"role": "kiosk", "ring": "beta"}
+	AddMachine(r, "office", 0).Labels = map[string]string{"site": "north"}
+	return r
+}
+
+// StableAndBeta has the revisions of two rings, with semicolons between them.
+const StableAndBeta = "v4 good role=kiosk;v5 good ring=beta"
+
+// WithKey adds rights to the key "job", which has signed the latest revision.
+func WithKey(r *history.Release, now teamlist.Key, before ...teamlist.Key) {
+	r.Rights = history.NewRights([]teamlist.Key{Rights.Keys[0], now}, nil, before, Now)
+	r.Latest().Signer = "job"
+	r.SetBody(r.Latest(), *r.Latest().Content)
+}
+
+// AsJob makes the release unreadable, as it is for a job.
+// AsJob makes a release look as it does to a computer without the team's key.
+func AsJob(r *history.Release) {
+	for _, v := range r.Revisions {
+		v.Content, v.Unreadable = nil, history.ErrNoTeamKey
+		v.Selects = func(*history.Machine) bool { return true }
+	}
+}
+
+// SignedByLocalJob returns a change that gives these revisions to a job for other machines.
+func SignedByLocalJob(numbers ...int64) func(*history.Release) {
+	return func(r *history.Release) {
+		for _, number := range numbers {
+			v := r.Revision(number)
+			v.Signer = "local"
+			r.SetBody(v, *v.Content)
+		}
+	}
+}
+
+// Exits returns one result for each exit code.
+// Exits returns the signed results of as many machines.
+func Exits(codes ...int) (all history.Results) {
+	for i, code := range codes {
+		all.Add(history.SignedResult{Machine: strconv.Itoa(i), Exit: code})
+	}
+	return all
+}

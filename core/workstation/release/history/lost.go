@@ -1,0 +1,226 @@
+package history
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Gap is a revision of a release that somebody knows, and that the depot lacks.
+type Gap struct {
+	Number  int64
+	KnownBy string
+	version string // its name as a machine or the plane reports it, or ""
+	batch   string // a batch with open orders for that number, or ""
+}
+
+// IsAhead reports whether no machine would accept the number.
+func IsAhead(number int64, now time.Time) bool {
+	return number > now.Add(wire.MaxOrderAhead).UnixMilli()
+}
+
+// Sighting says that somebody knows a version.
+type Sighting struct {
+	By   string
+	Mark wire.ReleaseMark
+}
+
+// Sightings returns the valid versions that this computer, the machines and the plane know, in this sequence.
+func Sightings(remembered map[string]int64, machines []*Machine, report wire.ReleaseReport, now time.Time) (all []Sighting) {
+	for name, number := range remembered {
+		all = append(all, Sighting{"this computer", wire.ReleaseMark{Name: name, Number: number}})
+	}
+	for _, m := range machines {
+		for _, has := range m.Report.Has {
+			all = append(all, Sighting{m.DisplayName(), has.ReleaseMark})
+			if has.Entry > has.Number {
+				all = append(all, Sighting{m.DisplayName(), wire.ReleaseMark{Name: has.Name, Number: has.Entry}})
+			}
+		}
+	}
+	for _, mark := range slices.Concat(report.Latest, report.Promotions) {
+		all = append(all, Sighting{"the plane", mark})
+	}
+	return slices.DeleteFunc(all, func(s Sighting) bool { return wire.CheckReleaseName(s.Mark.Name) != nil || IsAhead(s.Mark.Number, now) })
+}
+
+// FindGaps returns the revisions that somebody knows and the depot lacks, the latest first.
+func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []Gap) {
+	known := map[int64]bool{}
+	chainedFrom := r.Head() // without rings, fleet removes earlier versions and leaves no index
+	for _, v := range r.Revisions {
+		known[v.Number] = true
+		if v.Rings {
+			chainedFrom = v.Number
+		}
+	}
+	note := func(number int64, by string) {
+		if number > 0 && !known[number] && !r.WasRemoved(number) {
+			gaps = append(gaps, Gap{Number: number, KnownBy: by})
+		}
+		known[number] = true
+	}
+	for _, s := range seen {
+		if s.Mark.Name == r.Name && (s.Mark.Number > chainedFrom || r.hasUnknownKey(s.Mark.Number)) {
+			note(s.Mark.Number, s.By)
+		}
+	}
+	for _, v := range r.Revisions {
+		for _, number := range []int64{v.Previous, v.LastGood, v.Promotes} {
+			if number < v.Number {
+				note(number, v.Mark().String())
+			}
+		}
+		for _, number := range v.Lost {
+			note(number, v.Mark().String())
+		}
+	}
+	for _, index := range r.Indexes {
+		for _, number := range index.Kept {
+			note(number, "the release's index")
+		}
+	}
+	for i, g := range gaps {
+		for _, s := range seen {
+			if s.Mark.Name == r.Name && s.Mark.Number == g.Number {
+				gaps[i].version = cmp.Or(gaps[i].version, s.Mark.Version)
+			}
+		}
+	}
+	slices.SortFunc(gaps, func(x, y Gap) int { return cmp.Compare(y.Number, x.Number) })
+	if len(gaps) > 0 {
+		gaps[0].batch = openBatch(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].Number})
+	}
+	return gaps
+}
+
+// openBatch returns a batch with open orders for a version, or "".
+func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
+	for _, m := range report.Machines {
+		if o := standing.OrderFor(m.Orders, mark); standing.IsOpen(o) {
+			return o.Submitter + ":" + o.Batch
+		}
+	}
+	return ""
+}
+
+// WasRemoved reports whether an index excuses the absence of a revision.
+func (r *Release) WasRemoved(number int64) bool {
+	return slices.ContainsFunc(r.Indexes, func(index IndexDoc) bool {
+		return index.From <= number && number <= index.Number && !slices.Contains(index.Kept, number)
+	})
+}
+
+// hasUnknownKey reports whether the depot has a revision with this number whose signer this computer does not accept.
+func (r *Release) hasUnknownKey(number int64) bool {
+	return slices.ContainsFunc(r.Ignored, func(o Object) bool { return o.Kind == KindVersion && o.Number == number })
+}
+
+// OpenGaps returns the gaps that can hide what a machine should have, and that no member has confirmed.
+func (r *Release) OpenGaps() []Gap {
+	floor := r.Floor()
+	return slices.DeleteFunc(slices.Clone(r.Gaps), func(g Gap) bool {
+		return g.Number < floor || Find(r.Revisions, func(v *Revision) bool { return v.confirmsLoss(g.Number) }) != nil
+	})
+}
+
+// confirmsLoss reports whether a member has accepted that a revision is lost. A restore loses all revisions after the backup, and
+// the member cannot know those that only a colleague or a sleeping machine has seen.
+func (v *Revision) confirmsLoss(number int64) bool {
+	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
+	return slices.Contains(v.Lost, number) || v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd)
+}
+
+// IsComplete reports whether the release has no open gap.
+func (r *Release) IsComplete() bool { return len(r.OpenGaps()) == 0 }
+
+// CodeMissing is the code of the error for a release with a gap.
+const CodeMissing = "release_missing"
+
+// CheckComplete returns an error if the depot has lost or hides a revision.
+func (r *Release) CheckComplete() error {
+	if open := r.OpenGaps(); len(open) > 0 {
+		return r.GapError(open[0])
+	}
+	return nil
+}
+
+// CheckAfterGaps returns an error if a lost version may have taken the place of this version, which can be nil.
+func (r *Release) CheckAfterGaps(v *Revision) error {
+	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.Floor() || v != nil && v.Number > r.Gaps[0].Number {
+		return nil
+	}
+	missing := r.GapError(r.Gaps[0])
+	if r.HasRings {
+		return missing
+	}
+	return missing.WithSteps(remedy.Fix("the lost version may have replaced the good version, so publish a new version"))
+}
+
+// nameOf names a lost revision in a sentence.
+func (r *Release) nameOf(g Gap) string {
+	signed := printable.Time(time.UnixMilli(g.Number))
+	if g.version == "" {
+		return fmt.Sprintf("a change of %s from %s", r.Name, signed)
+	}
+	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.version), signed)
+}
+
+// RepublishHint ends a gap in a team that is not upgraded.
+const RepublishHint = "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed or their author has left"
+
+// GapError explains a gap, with the ways to end it.
+func (r *Release) GapError(g Gap) *fault.Error {
+	signed := time.UnixMilli(g.Number).Format(time.DateTime)
+	steps := []remedy.Step{remedy.Fix(RepublishHint)}
+	if r.HasRings {
+		steps[0] = r.AcceptGapStep()
+	}
+	if g.batch != "" {
+		steps = append(steps, remedy.Remove("if nobody has published that version", "order", "cancel", g.batch).
+			Destroying("the waiting orders of that version"))
+	}
+	if r.hasUnknownKey(g.Number) {
+		return fault.New(fault.Refused, CodeMissing, "%s has a version that was signed at %s, and this computer does not know its key", r.Name, signed).
+			WithSteps(remedy.Fix(view.PullHint)).AddSteps(steps...)
+	}
+	return fault.New(fault.Refused, CodeMissing, "the depot lacks %s, which %s knows", r.nameOf(g), g.KnownBy).
+		WithSteps(steps...)
+}
+
+// AcceptGapStep returns the command that ends all gaps.
+func (r *Release) AcceptGapStep() remedy.Step {
+	return remedy.Remove("to go on from the versions that the depot has", "release", "sync", r.Name, "--accept-gap").
+		Destroying("the team's memory of the lost changes, so other machines may get an earlier version")
+}
+
+// AskMember replaces the steps of a gap's error for a limited key, which cannot accept the gap itself.
+func (r *Release) AskMember(missing error) error {
+	var members []string
+	for _, key := range r.Rights.Keys {
+		if r.TrustOf(key.Fingerprint) == Full && !slices.Contains(members, key.Comment) {
+			members = append(members, key.Comment)
+		}
+	}
+	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a full member (" + view.Names(members) + ")"))
+}
+
+// NumberToRemember returns the latest known number. A member's computer keeps the number of a lost revision until the loss
+// is accepted, because it may be the only witness. A job cannot accept a loss, so it does not keep that number.
+func (r *Release) NumberToRemember(before int64) int64 {
+	isLost := slices.ContainsFunc(r.OpenGaps(), func(g Gap) bool { return g.Number == before })
+	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.Unreadable, ErrNoTeamKey) })
+	if isLost && !isJob {
+		return before
+	}
+	return max(before, r.Head())
+}

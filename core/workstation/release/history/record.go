@@ -1,0 +1,69 @@
+package history
+
+import (
+	"slices"
+	"time"
+)
+
+// RecordedGoodBy returns the versions in use that these keys have recorded as good. It skips keys that are already removed,
+// because their removal may have had --distrust.
+func (r *Release) RecordedGoodBy(keys []string) (list []*Revision) {
+	for _, v := range r.InUse() {
+		if IsGood(v) && r.isRecordedByMember(v) && slices.Contains(keys, v.Verdict.Signer) {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+func (r *Release) isRecordedByMember(v *Revision) bool {
+	return v.Verdict.says(v.State) && r.TrustOf(v.Verdict.Signer) == Full
+}
+
+// LacksVerdict reports whether signed results show a state that no present member has recorded.
+func (r *Release) LacksVerdict(v *Revision) bool {
+	switch {
+	case v.State != Good && v.State != Failed: // results prove no other state
+		return false
+	case !v.HasBatch(), v.promotesBadVersion(), v.VouchedBy != "": // the state does not come from the version's results
+		return false
+	}
+	return !r.isRecordedByMember(v)
+}
+
+// NeedsVerdict reports whether the key "own" should record the state of a version.
+func (r *Release) NeedsVerdict(v *Revision, own string) bool {
+	switch {
+	case !r.LacksVerdict(v):
+		return false
+	case r.TrustOf(own) == Full: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
+		return true
+	}
+	// A job's verdict counts only for its own version, and only with results.
+	return own == v.Signer && len(v.Signed) > 0 && !v.isRecordedByJob()
+}
+
+func (v *Revision) isRecordedByJob() bool {
+	return v.Claim.says(v.State) && len(v.Claim.Doc.Results) > 0
+}
+
+// WorthRecording returns the revisions whose state should have a verdict. It skips a job's old good builds, and its
+// failed builds whose documents are due to go, because each verdict can cost a member a touch of a security key.
+func (r *Release) WorthRecording() []*Revision {
+	if !r.HasRings {
+		return r.Needed(FewestGood)
+	}
+	inUse := r.InUse()
+	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool {
+		isOld := len(r.Revisions) > KeptRevisions && v.Number <= r.Revisions[KeptRevisions].Number
+		return (IsGood(v) || isOld) && v.isRecordedByJob() && !slices.Contains(inUse, v)
+	})
+}
+
+// Later returns the later of two times.
+func Later(x, y time.Time) time.Time {
+	if x.After(y) {
+		return x
+	}
+	return y
+}

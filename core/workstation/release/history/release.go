@@ -1,0 +1,255 @@
+package history
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Release is all that was read about one name. It is plain data, and its methods read and write nothing.
+type Release struct {
+	Name          string
+	Revisions     []*Revision // the latest first
+	Indexes       []IndexDoc
+	Objects       []Object // from keys that have had the right to write them
+	Ignored       []Object // from all other keys
+	Gaps          []Gap    // the latest first
+	HasRings      bool     // the team is upgraded
+	PlaneHasRings bool     // see wire.FeatureRings
+	Rights        Rights
+	Machines      []*Machine // all of the team, sorted by name
+}
+
+// Revision is one element of a release's chain: a version, a promotion, new entries or the removal. A promotion has its own
+// number and batch, but the work and the Mark of the version that it promotes.
+type Revision struct {
+	VersionDoc
+	Judgement
+	Signer  string
+	Verdict *SignedVerdict      // the latest verdict of a full member, or nil
+	Claim   *SignedVerdict      // the latest verdict of the job that published the version, or nil
+	Base    *Revision           // the version that a promotion promotes, or nil
+	Selects func(*Machine) bool // true for all machines within its reach if the body cannot be opened
+
+	Content    *Body // nil if it cannot be opened
+	Unreadable error // why body is nil
+	Held       error // why its author could not sign its orders today; CheckNotHeld has the other causes
+}
+
+// Mark returns the name and the number that machines get.
+func (v *Revision) Mark() wire.ReleaseMark {
+	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.Promotes, v.Number)}
+}
+
+// AuthorKey returns the fingerprint of the key whose limits apply to the work.
+func (v *Revision) AuthorKey() string {
+	if v.Base != nil {
+		return v.Base.AuthorKey()
+	}
+	return cmp.Or(v.Author, v.Signer)
+}
+
+// Origin returns the fingerprint of the key that first wrote the work.
+func (v *Revision) Origin() string {
+	if v.Base != nil {
+		return v.Base.Origin()
+	}
+	return cmp.Or(v.Reach, v.AuthorKey())
+}
+
+// Removes reports whether the revision removes its release.
+func (v *Revision) Removes() bool { return v.Version == "" }
+
+// BatchID returns the ID of the batch that publishes the version.
+func (v *Revision) BatchID() string {
+	version := strings.ReplaceAll(cmp.Or(v.Version, "removed"), "+", "_")
+	return fmt.Sprintf("%s-%.16s-%s", v.Release, version, strconv.FormatInt(v.Number, 36))
+}
+
+// Latest returns the last version, promotion or removal. It returns nil if the depot has none.
+func (r *Release) Latest() *Revision {
+	return Find(r.Revisions, func(v *Revision) bool { return !v.NewEntries })
+}
+
+// Head returns the number of the last revision, or 0.
+func (r *Release) Head() int64 {
+	if len(r.Revisions) == 0 {
+		return 0
+	}
+	return r.Revisions[0].Number
+}
+
+// Find returns the first version for which wanted() returns true, or nil.
+func Find(versions []*Revision, wanted func(*Revision) bool) *Revision {
+	if i := slices.IndexFunc(versions, wanted); i >= 0 {
+		return versions[i]
+	}
+	return nil
+}
+
+// Mark returns the latest version of a release whose versions the depot has.
+func (r *Release) Mark() wire.ReleaseMark { return r.Latest().Mark() }
+
+// Exists reports whether the release has a version, and is not removed.
+func (r *Release) Exists() bool { return r.Latest() != nil && !r.Latest().Removes() }
+
+// First returns VersionDoc.First, or 0.
+func (r *Release) First() int64 {
+	if r.Latest() == nil {
+		return 0
+	}
+	return r.Latest().First
+}
+
+// Revision returns the revision with this number, or nil.
+func (r *Release) Revision(number int64) *Revision {
+	i, found := slices.BinarySearchFunc(r.Revisions, number, func(v *Revision, number int64) int { return cmp.Compare(number, v.Number) })
+	if !found {
+		return nil
+	}
+	return r.Revisions[i]
+}
+
+// ObjectsOf returns the objects with this kind and number. The number 0 matches all.
+func (r *Release) ObjectsOf(kind string, number int64) (list []Object) {
+	for _, o := range r.Objects {
+		if o.Kind == kind && (number == 0 || o.Number == number) {
+			list = append(list, o)
+		}
+	}
+	return list
+}
+
+// TrustOf returns what a key may do with the release today.
+func (r *Release) TrustOf(fingerprint string) Trust { return r.Rights.trustOf(fingerprint, r.Name) }
+
+// AddRevision adds a document if its signer had the right to write it. If two documents have the same number, the more
+// trusted author wins, as after fleet release keep.
+func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
+	v := &Revision{VersionDoc: s.Doc, Signer: s.Signer}
+	if mark := v.Mark(); mark.Check() != nil || !r.Rights.admits(s.Signer, r.Name, KindVersion) {
+		return
+	}
+	if !r.Rights.WasFull(s.Signer) {
+		if v.Removes() || v.Promotes != 0 || v.NewEntries {
+			return
+		}
+		v.MemberFields = MemberFields{}
+	}
+	v.NoOrders = v.NoOrders && v.Promotes != 0
+	v.Selects = r.WithinReach(v, func(*Machine) bool { return true })
+	i, found := slices.BinarySearchFunc(r.Revisions, v, func(x, y *Revision) int { return cmp.Compare(y.Number, x.Number) })
+	switch {
+	case !found:
+		r.Revisions = slices.Insert(r.Revisions, i, v)
+	case r.TrustOf(v.AuthorKey()) > r.TrustOf(r.Revisions[i].AuthorKey()):
+		r.Revisions[i] = v
+	}
+}
+
+// DropFalseRemovals ignores a removal that a narrowed key may have written after it lost that right. A real removal deletes
+// all earlier revisions, so it is always the oldest revision.
+func (r *Release) DropFalseRemovals() {
+	if len(r.Revisions) == 0 {
+		return
+	}
+	oldest := r.Revisions[len(r.Revisions)-1]
+	r.Revisions = slices.DeleteFunc(r.Revisions, func(v *Revision) bool { return v.Removes() && v != oldest && r.Rights.WasNarrowed(v.Signer) })
+}
+
+// AddVerdict keeps the latest verdict of a member, and the latest verdict of the version's own job.
+func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
+	v := r.Revision(s.Doc.Number)
+	if v == nil || !slices.Contains([]string{Good, Failed, Cancelled}, s.Doc.State) {
+		return
+	}
+	replaces := func(old *SignedVerdict) bool {
+		return old == nil || cmp.Or(s.Doc.At.Compare(old.Doc.At), cmp.Compare(r.TrustOf(s.Signer), r.TrustOf(old.Signer))) > 0
+	}
+	byMember := r.Rights.WasFull(s.Signer)
+	switch {
+	case byMember && replaces(v.Verdict):
+		v.Verdict = new(SignedVerdict(s))
+	case !byMember && s.Signer == v.Signer && replaces(v.Claim):
+		v.Claim = new(SignedVerdict(s))
+	}
+}
+
+// NextNumber returns the number for a new version. It is the present time, unless a clock was ahead.
+func (r *Release) NextNumber(now time.Time) int64 {
+	number := max(now.UnixMilli(), r.Head()+1)
+	if len(r.Gaps) > 0 {
+		number = max(number, r.Gaps[0].Number+1)
+	}
+	for _, index := range r.Indexes { // an index would excuse the loss of a revision with a lower number
+		number = max(number, index.Number+1)
+	}
+	return number
+}
+
+// Restores reports whether v has returned some machines to the version that the other machines never left.
+func (v *Revision) Restores(other *Revision) bool {
+	return v.Aborts != 0 && IsGood(v) && v.Version == other.Version
+}
+
+// CheckExists returns an error unless the release exists, or the depot has lost it.
+func (r *Release) CheckExists() error {
+	if r.Exists() || !r.IsComplete() {
+		return nil
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Look("to list the releases", "release", "ls"))
+}
+
+// OrderLife is how long the orders of a release wait without --expires. A bucket shortens that for orders with files.
+const OrderLife = wire.MaxOrderLife
+
+// ErrNoVersion returns the error for an unknown name of a version.
+func (r *Release) ErrNoVersion(version string) error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Look("", "release", "ls", r.Name))
+}
+
+// LastNamed returns the latest version with this name since the release was last removed, or nil.
+func (r *Release) LastNamed(name string) *Revision {
+	return Find(r.Versions(), func(v *Revision) bool { return v.Version == name && v.Promotes == 0 })
+}
+
+// AddObjects keeps the objects of this release. It sets aside those whose signers never had the right to write them.
+func (r *Release) AddObjects(all []Object) {
+	for _, o := range all {
+		switch {
+		case o.Release != r.Name:
+		case o.Kind == KindFiles || r.Rights.admits(r.Rights.SignerOf(o), r.Name, o.Kind):
+			r.Objects = append(r.Objects, o)
+		default:
+			r.Ignored = append(r.Ignored, o)
+		}
+	}
+}
+
+// BatchName names the batch that publishes the revision.
+func (v *Revision) BatchName() wire.BatchName {
+	return wire.BatchName{Submitter: v.Submitter, ID: v.BatchID()}
+}
+
+// RevisionOf returns the readable version or promotion that an order installs, or nil.
+func (r *Release) RevisionOf(o wire.OrderRecord) *Revision {
+	return Find(r.Revisions, func(v *Revision) bool {
+		return v.Content != nil && v.Mark() == *o.Release && strings.HasPrefix(o.Batch, v.BatchID())
+	})
+}
+
+// ErrNoTeamKey means that this computer cannot open what is sealed for the team.
+var ErrNoTeamKey = errors.New("cannot read the release without the team's key")
+
+// HasCheck reports whether the version is readable and has --verify.
+func (v *Revision) HasCheck() bool {
+	return v.Content != nil && v.Content.Work.Phases != nil && v.Content.Work.Phases.Verify != nil
+}

@@ -1,0 +1,162 @@
+package history
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Trust says how far a key's signature counts for one release.
+type Trust int
+
+const (
+	Former  Trust = iota // it was removed, has expired, or may not publish this release
+	Limited              // it may publish the release within its limits
+	Full
+)
+
+// Rights has the keys of a team at one time.
+type Rights struct {
+	Keys   []teamlist.Key // the present keys
+	former []teamlist.Former
+	past   map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
+	byTag  map[string]string        // the fingerprints in past, by SignerTag
+	Now    time.Time
+}
+
+// NewRights takes the present keys, the removed keys, and the keys of all lists that the team has had.
+func NewRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist.Key, now time.Time) Rights {
+	t := Rights{keys, removed, map[string][]wire.Signer{}, map[string]string{}, now}
+	byPerson := map[string][]wire.Signer{}
+	for _, key := range slices.Concat(keys, listed) {
+		t.past[key.Fingerprint] = append(t.past[key.Fingerprint], key.Signer)
+		byPerson[key.Comment] = append(byPerson[key.Comment], key.Signer)
+	}
+	for _, key := range removed {
+		if t.past[key.Fingerprint] == nil { // a key that its owner added is in no list, and had the owner's rights
+			t.past[key.Fingerprint] = byPerson[key.Name]
+		}
+	}
+	for fingerprint := range t.past {
+		t.byTag[SignerTag(fingerprint)] = fingerprint
+	}
+	return t
+}
+
+// ListedKeys returns each line of the team's lists once.
+func ListedKeys(accepted *teamlist.InForce) []teamlist.Key {
+	var all teamlist.Roster
+	seen := map[string]bool{}
+	for _, list := range accepted.Lists() {
+		for _, member := range list.Members {
+			if lines := strings.Join(member.Keys, "\n"); !seen[lines] {
+				seen[lines] = true
+				all.Members = append(all.Members, member)
+			}
+		}
+	}
+	return all.Keys()
+}
+
+// admits reports whether a key has ever had the right to write this kind of document. fleet ignores all other documents.
+func (t Rights) admits(fingerprint, release, kind string) bool {
+	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return mayWrite(key, release, kind) })
+}
+
+// mayWrite reports whether a key with these limits may write this kind of document.
+func mayWrite(key wire.Signer, release, kind string) bool {
+	switch kind {
+	case KindVersion, KindVerdict:
+		return key.MayPublish(release)
+	case KindEntries, KindCopies: // an entry is a file that reaches a machine
+		mayBringFiles := !key.Confined() || key.Limits.Files
+		return key.MayPublish(release) && mayBringFiles
+	}
+	return IsFull(key) // an index excuses missing versions
+}
+
+// IsFull reports whether a key has no limits.
+func IsFull(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
+
+// WasFull reports whether a key belongs, or once belonged, to a full member.
+func (t Rights) WasFull(fingerprint string) bool {
+	return slices.ContainsFunc(t.past[fingerprint], IsFull)
+}
+
+// WasNarrowed reports whether a key that is no longer full has been both full and limited. A limited key can still write to
+// the depot, and can give a document any date, so its documents may not come from its time as a full key.
+func (t Rights) WasNarrowed(fingerprint string) bool {
+	if key, listed := teamlist.FindKey(t.Keys, fingerprint); listed && IsFull(key.Signer) {
+		return false
+	}
+	wasLimited := slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return !IsFull(key) })
+	return wasLimited && t.WasFull(fingerprint)
+}
+
+// Reaches reports whether a key is or was valid on the machine with this address. The address "" asks about all machines.
+func (t Rights) Reaches(fingerprint, address string) bool {
+	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.CountsOn(address) })
+}
+
+// withEarlierScripts returns a key that may also run the earlier texts of its scripts, so that updating a script does not
+// hold the published versions.
+func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
+	if !key.Confined() {
+		return key
+	}
+	allowed := map[string]bool{}
+	for _, script := range key.Limits.Scripts {
+		allowed[script.Name] = true
+	}
+	limits := *key.Limits
+	limits.Scripts = slices.Clone(limits.Scripts)
+	for _, earlier := range t.past[key.Fingerprint] {
+		if earlier.Limits == nil {
+			continue
+		}
+		for _, script := range earlier.Limits.Scripts {
+			if allowed[script.Name] {
+				limits.Scripts = append(limits.Scripts, script)
+			}
+		}
+	}
+	key.Limits = &limits
+	return key
+}
+
+// TrustOf returns what a key may do with a release today.
+func (t Rights) trustOf(fingerprint, release string) Trust {
+	key, counts := teamlist.FindKey(t.Keys, fingerprint)
+	switch {
+	case !counts, key.Expired(t.Now), !key.MayPublish(release):
+		return Former
+	case key.Kind() != wire.SignerFull:
+		return Limited
+	}
+	return Full
+}
+
+// MayAddEntries reports whether a key may write entries and copies today.
+func (t Rights) MayAddEntries(fingerprint, release string) bool {
+	key, _ := teamlist.FindKey(t.Keys, fingerprint)
+	return t.trustOf(fingerprint, release) != Former && mayWrite(key.Signer, release, KindEntries)
+}
+
+// SignerOf returns the fingerprint for the tag in a document's name, or "" for a stranger.
+func (t Rights) SignerOf(o Object) string { return t.byTag[o.Signer] }
+
+// PersonOf returns the name of a key's holder.
+func (t Rights) PersonOf(fingerprint string) string {
+	if key, counts := teamlist.FindKey(t.Keys, fingerprint); counts {
+		return key.Comment
+	}
+	for _, key := range t.former {
+		if key.Fingerprint == fingerprint {
+			return key.Name
+		}
+	}
+	return fingerprint
+}

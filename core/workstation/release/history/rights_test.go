@@ -1,0 +1,176 @@
+package history_test
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+)
+
+func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
+	for signer, want := range map[string]struct {
+		trust             history.Trust
+		held, addsEntries bool
+	}{
+		"member":   {history.Full, false, true},
+		"job":      {history.Limited, false, false},
+		"uploader": {history.Limited, false, true},
+		"narrowed": {history.Limited, true, false},
+		"moved":    {history.Former, true, false},
+		"expired":  {history.Former, true, false},
+		"gone":     {history.Former, true, false},
+	} {
+		r := historytest.Plain("v1 good " + signer)
+		err := r.CheckNotHeld(r.Latest())
+		if r.TrustOf(signer) != want.trust || (historytest.CodeOf(err) == history.CodeHeld) != want.held || r.Rights.MayAddEntries(signer, r.Name) != want.addsEntries {
+			t.Errorf("%s has the trust %d, and its version gives: %v", signer, r.TrustOf(signer), err)
+		}
+	}
+}
+
+func TestVerdictOrEntriesOfFormerKeyHoldVersion(t *testing.T) { // R53
+	for by, want := range map[string]string{"member": "", "uploader": "", "gone": history.CodeHeld} {
+		r := historytest.Plain("v1 good", "v2 good")
+		if r.Rights.WasFull(by) {
+			r.Revision(1).VouchedBy = by
+		}
+		r.Revision(2).Entries = 2
+		r.Objects = []history.Object{{Kind: history.KindEntries, Number: 2, Signer: history.SignerTag(by)}}
+		for _, v := range r.Revisions {
+			if got := historytest.CodeOf(r.CheckNotHeld(v)); got != want {
+				t.Errorf("%s, with a document of %s: got %q", v.Version, by, got)
+			}
+		}
+	}
+}
+
+func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
+	for signer, want := range map[string]string{
+		"gone": "version verdict entries copies index", "uploader": "version verdict entries copies", "job": "version verdict", "moved": "version verdict",
+		"other": "", "other-uploader": "", "stranger": "",
+	} {
+		r := historytest.Plain()
+		for _, kind := range []string{history.KindVersion, history.KindVerdict, history.KindEntries, history.KindCopies, history.KindIndex} {
+			r.AddObjects([]history.Object{{Release: r.Name, Kind: kind, Signer: history.SignerTag(signer)}})
+		}
+		var read []string
+		for _, o := range r.Objects {
+			read = append(read, o.Kind)
+		}
+		if strings.Join(read, " ") != want {
+			t.Errorf("of %s, fleet reads %v", signer, read)
+		}
+	}
+}
+
+func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
+	for name, doc := range map[string]history.VersionDoc{
+		"removal":     {},
+		"promotion":   {Version: "v1", MemberFields: history.MemberFields{Promotes: 1}},
+		"new entries": {Version: "v1", MemberFields: history.MemberFields{NewEntries: true}},
+		"options":     {Version: "v2", Rings: true, MemberFields: history.MemberFields{Only: true, TakesBack: 1, Author: "member", Lost: []int64{1}}},
+		"no rings":    {Version: "v2"},
+	} {
+		r := historytest.WithRings("v1 good role=kiosk")
+		doc.Header = history.Header{Release: r.Name, Number: 2}
+		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "job"})
+		v := r.Revisions[0]
+		v.State = history.Good
+		if r.Floor() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBack != 0 || v.Author != "" || v.Lost != nil {
+			t.Errorf("%s: the release ends with %+v", name, v.VersionDoc)
+		}
+	}
+}
+
+func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
+	allowing := func(name, text string) []teamlist.Key {
+		return []teamlist.Key{historytest.LimitedKey("job", wire.SignerLimits{Releases: []string{"till"}, Scripts: []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}}})}
+	}
+	for _, c := range []struct{ allowedNow, published, code string }{{"deploy.sh", "old", ""}, {"deploy.sh", "never allowed", history.CodeHeld}, {"other.sh", "old", history.CodeHeld}} {
+		r := historytest.Plain("v1 good job")
+		r.Rights = history.NewRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), historytest.Now)
+		r.SetBody(r.Latest(), history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
+		if err := r.CheckNotHeld(r.Latest()); historytest.CodeOf(err) != c.code {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestNarrowedKeyWasBothFullAndLimited(t *testing.T) { // R53
+	for key, want := range map[string]bool{"demoted": true, "demoted-and-gone": true, "member": false, "gone": false, "job": false, "promoted": false} {
+		if got := historytest.Rights.WasNarrowed(key); got != want {
+			t.Errorf("%s: got %v", key, got)
+		}
+	}
+}
+
+func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
+	for name, fields := range map[string]history.MemberFields{
+		"another author": {Author: "job"}, "a kept version": {Reach: "job"}, "--only": {Only: true}, "a promotion": {Promotes: 1}, "new entries": {NewEntries: true},
+	} {
+		for signer, want := range map[string]string{"member": "", "demoted": history.CodeHeld} {
+			r := historytest.Plain("v1 good " + signer)
+			r.Latest().MemberFields = fields
+			if got := historytest.CodeOf(r.CheckStillFull(r.Revision(1))); got != want {
+				t.Errorf("%s, signed by %s: got %q", name, signer, got)
+			}
+		}
+	}
+}
+
+func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
+	work := orderspec.Work{Argv: []wire.Exact{"deploy"}}
+	for name, c := range map[string]struct {
+		body  history.Body
+		files int64
+	}{
+		"no command":                 {},
+		"a bad selector":             {body: history.Body{Work: work, Machines: history.Selection{Selector: "a in ("}}},
+		"an archive without names":   {body: history.Body{Work: work, Files: new(depot.KeptFiles)}},
+		"stored files without names": {body: history.Body{Work: work}, files: 1},
+	} {
+		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Files: c.files}}
+		historytest.Plain().SetBody(v, c.body)
+		if v.Content != nil || v.Unreadable == nil {
+			t.Errorf("%s: the body is accepted", name)
+		}
+	}
+}
+
+func TestFilesOfJobStayGuarded(t *testing.T) { // R53
+	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
+		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Guarded: c.inDocument}}
+		historytest.Plain().SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
+		if v.Content.Work.GuardFiles != c.want {
+			t.Errorf("%+v: got the opposite", c)
+		}
+	}
+}
+
+func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R53
+	r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk each", "v2 good ring=beta entries", "v3 good role=kiosk each", "v4 good ring=beta each", "v4 good ring=beta entries")
+	historytest.EntriesFrom(r, "member", map[int64]string{3: "gone", 5: "gone"})
+	for version, want := range map[string]string{"v1": "", "v2": history.CodeHeld, "v3": "", "v4": history.CodeHeld} {
+		if got := historytest.CodeOf(r.CheckNotHeld(r.LastNamed(version))); got != want {
+			t.Errorf("%s: got %q", version, got)
+		}
+	}
+}
+
+func TestLaterEntriesOfFormerMemberHoldRollback(t *testing.T) { // R53
+	for signer, want := range map[string]string{"member": "", "gone": history.CodeHeld, "gone-uploader": ""} {
+		r := historytest.WithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v1 good role=kiosk")
+		r.Revision(3).Entries = 2
+		r.Revision(3).Held = history.HeldError(r.Revision(3), "its job was removed")
+		r.Latest().Entries = 1
+		historytest.EntriesFrom(r, "member", map[int64]string{2: signer})
+		if got := historytest.CodeOf(r.CheckNotHeld(r.Latest())); got != want {
+			t.Errorf("with the entries of %s: got %q", signer, got)
+		}
+	}
+}

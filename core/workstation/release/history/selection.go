@@ -1,0 +1,228 @@
+package history
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Selection says which machines a release is for, now and later. An empty one selects all.
+type Selection struct {
+	Selector string   `json:"selector,omitempty"`
+	Names    []string `json:"names,omitempty"` // names, IDs and patterns
+	Except   []string `json:"except,omitempty"`
+	// Or has further selections, whose machines belong too. They have no Or of their own.
+	Or []Selection `json:"or,omitempty"`
+}
+
+// Parts returns the alternatives of a selection, each without Or.
+func (s Selection) Parts() []Selection {
+	others := s.Or
+	s.Or = nil
+	return append([]Selection{s}, others...)
+}
+
+// AnyOf returns the selection that has the machines of all parts. There must be at least one part.
+func AnyOf(parts []Selection) Selection {
+	var needed []Selection
+	for _, part := range parts {
+		if !part.IsCoveredBy(needed) {
+			needed = append(slices.DeleteFunc(needed, part.Covers), part)
+		}
+	}
+	all := needed[0]
+	all.Or = needed[1:]
+	return all
+}
+
+// Without returns the selection with these names or IDs as further exceptions.
+func (s Selection) Without(machines []string) Selection {
+	parts := s.Parts()
+	for i := range parts {
+		parts[i].Except = slices.Concat(parts[i].Except, machines)
+	}
+	return AnyOf(parts)
+}
+
+// LimitedTo returns a selection of just these machines, of which s must select at least one. It keeps the labels, so that a
+// machine still leaves the selection when it loses a label.
+func (s Selection) LimitedTo(machines []*Machine) Selection {
+	var parts []Selection
+	for _, part := range s.Parts() {
+		chosen, _ := part.Choose(machines) // the caller has parsed s
+		part.Names = nil
+		for _, m := range chosen {
+			if m.hasOwnName() {
+				part.Names = append(part.Names, m.ID)
+			} else {
+				part.Names = append(part.Names, m.DisplayName())
+			}
+		}
+		if len(chosen) > 0 {
+			parts = append(parts, part)
+		}
+	}
+	return AnyOf(parts)
+}
+
+// Covers reports whether s selects every present and future machine of the other part. It compares only the texts, so it can
+// miss a match.
+func (s Selection) Covers(other Selection) bool {
+	labels := s.Selector == "" || s.Selector == other.Selector
+	if !labels && !strings.Contains(s.Selector+other.Selector, "(") {
+		labels = isSubset(strings.Split(s.Selector, ","), strings.Split(other.Selector, ","))
+	}
+	names := len(s.Names) == 0 || len(other.Names) > 0 && isSubset(other.Names, s.Names)
+	return labels && names && isSubset(s.Except, other.Except)
+}
+
+// IsCoveredBy reports whether one of the parts Covers each part of s.
+func (s Selection) IsCoveredBy(parts []Selection) bool {
+	for _, own := range s.Parts() {
+		if !slices.ContainsFunc(parts, func(part Selection) bool { return part.Covers(own) }) {
+			return false
+		}
+	}
+	return true
+}
+
+func isSubset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(word string) bool { return !slices.Contains(all, word) })
+}
+
+// NamesOnly reports whether each part lists its machines by name, so that no further machine can come to match.
+func (s Selection) NamesOnly() bool {
+	return !slices.ContainsFunc(s.Parts(), func(part Selection) bool {
+		return len(part.Names) == 0 || slices.ContainsFunc(part.Names, nameset.IsPattern)
+	})
+}
+
+func (s Selection) String() string {
+	words := slices.Clone(s.Names)
+	if s.Selector != "" {
+		words = append(words, s.Selector)
+	}
+	if len(words) == 0 {
+		words = []string{"all"}
+	}
+	if len(s.Except) > 0 {
+		words = slices.Concat(words, []string{"except"}, s.Except)
+	}
+	for _, other := range s.Or {
+		words = append(words, "or", other.String())
+	}
+	return printable.Line(strings.Join(words, " "))
+}
+
+// Args returns the words that make this selection on a command line, or nil if no words do.
+func (s Selection) Args() (words []string) {
+	switch {
+	case len(s.Or) > 0, s.Selector != "" && len(s.Names) > 0:
+		return nil
+	case s.Selector != "":
+		words = []string{"-l", s.Selector}
+	case len(s.Names) > 0:
+		words = slices.Clone(s.Names)
+	default:
+		words = []string{"--all"}
+	}
+	for _, name := range s.Except {
+		words = append(words, "--except", name)
+	}
+	return words
+}
+
+// About describes a batch with this selection to the plane.
+func (s Selection) About(mark wire.ReleaseMark) *wire.BatchAbout {
+	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Selector: s.Selector, Names: s.Names, All: s.Selector == "" && len(s.Names) == 0}
+}
+
+// Filter is for the team's record of a batch.
+func (s Selection) Filter() *wire.MachineFilter {
+	return &wire.MachineFilter{Selector: s.Selector, Names: strings.Join(s.Names, " "), Except: strings.Join(s.Except, " ")}
+}
+
+// Matcher returns the test for a machine's signed entry. A name counts only if a person has confirmed it.
+func (s Selection) Matcher() (func(*Machine) bool, error) {
+	var tests []func(*Machine) bool
+	for _, part := range s.Parts() {
+		labels, err := wire.ParseLabelSelector(part.Selector)
+		if err != nil {
+			return nil, fault.Usagef("%w", err)
+		}
+		names, except := nameset.NewSet(part.Names), nameset.NewSet(part.Except)
+		tests = append(tests, func(m *Machine) bool {
+			name := m.Name
+			if m.hasOwnName() {
+				name = ""
+			}
+			return labels.Match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
+		})
+	}
+	return func(m *Machine) bool {
+		return !m.IsRetired() && slices.ContainsFunc(tests, func(test func(*Machine) bool) bool { return test(m) })
+	}, nil
+}
+
+// Choose returns the machines that match.
+func (s Selection) Choose(machines []*Machine) ([]*Machine, error) {
+	matches, err := s.Matcher()
+	if err != nil {
+		return nil, err
+	}
+	return Filter(machines, matches), nil
+}
+
+// ChooseTyped is choose for a selection that a person has just typed, and that may therefore have a mistake.
+func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
+	if err := s.checkNames(machines); err != nil {
+		return nil, err
+	}
+	chosen, err := s.Choose(machines)
+	if err == nil && len(chosen) == 0 {
+		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine of the team matches %s", s).
+			WithSteps(
+				remedy.Fix("a release selects by the labels in the team's directory; set them with fleet label"),
+				remedy.Fix(view.PullHint),
+			)
+	}
+	return chosen, err
+}
+
+// checkNames returns an error for a name that no machine of the team has, because it is probably mistyped.
+func (s Selection) checkNames(machines []*Machine) error {
+	known := map[string]bool{}
+	for _, m := range machines {
+		known[m.Name], known[m.ID] = true, true
+	}
+	for _, word := range slices.Concat(s.Names, s.Except) {
+		if !known[word] && !nameset.IsPattern(word) {
+			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine with the name %q", word).
+				WithSteps(
+					remedy.Fix("a release needs whole names"),
+					remedy.Fix(view.PullHint),
+					remedy.Fix("otherwise run", "team", "save", "--all"),
+				)
+		}
+	}
+	return nil
+}
+
+// NamesMachine reports whether a selection has the machine's name or ID. A pattern does not name a machine.
+func (s Selection) NamesMachine(m *Machine) bool {
+	return slices.Contains(s.Names, m.Name) || slices.Contains(s.Names, m.ID)
+}
+
+// TypedSelection returns the selection of a revision, unless it is unreadable, or fleet has put it together.
+func (v *Revision) TypedSelection() Selection {
+	if v.Content == nil || len(v.Selection().Or) > 0 {
+		return Selection{}
+	}
+	return v.Selection()
+}

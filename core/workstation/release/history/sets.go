@@ -1,0 +1,69 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// SetsFor returns the revisions whose sets can supply a machine's entry for a version, the latest set first. The first set
+// with an entry for the machine wins, so a machine never returns to an earlier secret. m is nil for a future machine.
+func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
+	sources := []*Revision{v}
+	if !r.HasRings {
+		return sources
+	}
+	var has wire.MachineRelease
+	if m != nil {
+		has = m.Installed(r.Name)
+	}
+	for _, other := range r.Revisions {
+		if other.Removes() {
+			break
+		}
+		if other.suppliesEntries(v, has) {
+			sources = append(sources, other)
+		}
+	}
+	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.Entries, x.Entries) })
+	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.SetID == y.SetID })
+}
+
+// suppliesEntries reports whether a machine can get its entry from v's set when it installs another version.
+func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
+	hasOwnEach := installing.Entries == installing.Number
+	switch {
+	case v.Entries == 0, v.Entries == installing.Entries: // v has no further set
+		return false
+	case hasOwnEach && v.Entries < installing.Entries: // a new --each replaces all earlier secrets
+		return false
+	case v.NewEntries: // a member has replaced some secrets for all versions
+		return true
+	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, also in a rollback
+		return true
+	}
+	// The secrets of a version reach other rings only after it is good, and only with a later version.
+	return IsGood(v) && v.Mark().Number < installing.Mark().Number
+}
+
+// OverridesEntries reports whether a member has given machines later entries, which they get with v in place of v's own.
+func (r *Release) OverridesEntries(source, v *Revision) bool {
+	switch {
+	case v.Entries == 0, source.Entries <= v.Entries:
+		return false
+	case source.NewEntries:
+		return true
+	}
+	// An earlier version can have later entries than v if v is a rollback. Machines then keep those entries.
+	ownsSet := source.Entries == source.Number
+	return ownsSet && r.Rights.WasFull(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
+}
+
+// OriginOf returns the number of the set whose entries a set has copied, or else the number itself.
+func (r *Release) OriginOf(set int64) int64 {
+	if v := r.Revision(set); v != nil && v.CopiedFrom != 0 {
+		return v.CopiedFrom
+	}
+	return set
+}

@@ -1,0 +1,95 @@
+package history_test
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+)
+
+func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
+	live := func(state string, round, succeeded, failed int) *wire.Batch {
+		b := &wire.Batch{State: state, Round: round}
+		b.Counts.Succeeded, b.Counts.Failed = succeeded, failed
+		return b
+	}
+	for name, c := range map[string]struct {
+		verdict         string // "STATE SIGNER", in round 0
+		found           history.Evidence
+		want, vouchedBy string
+	}{
+		"nothing is known":               {"", history.Evidence{}, history.Unproven, ""},
+		"the canaries have signed":       {"", history.Evidence{Batch: live(wire.BatchActive, 0, 2, 0), Orders: 3, Signed: historytest.Exits(0, 0)}, history.Good, ""},
+		"one canary has signed":          {"", history.Evidence{Batch: live(wire.BatchActive, 0, 1, 0), Orders: 1, Signed: historytest.Exits(0)}, history.Unproven, ""},
+		"only the plane says so":         {"", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), Orders: 3}, history.Unproven, ""},
+		"all of a small retry":           {"", history.Evidence{Batch: live(wire.BatchDone, 1, 1, 0), Orders: 1, Signed: historytest.Exits(0)}, history.Good, ""},
+		"the batch has failed":           {"good member", history.Evidence{Batch: live(wire.BatchFailed, 0, 2, 2), Signed: historytest.Exits(1, 1)}, history.Failed, ""},
+		"by the plane's word":            {"good member", history.Evidence{Batch: live(wire.BatchFailed, 0, 2, 2)}, history.Undecided, ""},
+		"before its limit":               {"good member", history.Evidence{Batch: live(wire.BatchFailed, 0, 2, 2), Signed: historytest.Exits(1)}, history.Undecided, ""},
+		"a canary has failed":            {"", history.Evidence{Batch: live(wire.BatchFailed, 0, 0, 1), Signed: historytest.Exits(1)}, history.Failed, ""},
+		"it has missed the plane":        {"", history.Evidence{Batch: live(wire.BatchFailed, 0, 0, 1), Signed: historytest.Exits(wire.ExitPlaneUnreached)}, history.Undecided, ""},
+		"it has missed its files":        {"", history.Evidence{Batch: live(wire.BatchFailed, 0, 0, 1), Signed: historytest.Exits(wire.ExitNotRun)}, history.Undecided, ""},
+		"a token has cancelled it":       {"good member", history.Evidence{Batch: live(wire.BatchCancelled, 0, 2, 0)}, history.Undecided, ""},
+		"a member has cancelled it":      {"cancelled member", history.Evidence{Batch: live(wire.BatchCancelled, 0, 2, 0)}, history.Cancelled, ""},
+		"all machines have failed":       {"", history.Evidence{Batch: live(wire.BatchDone, 0, 0, 2), Failure: true, Signed: historytest.Exits(1)}, history.Failed, ""},
+		"only a job says it is good":     {"good job", history.Evidence{}, history.Undecided, ""},
+		"only a job says it has failed":  {"failed job", history.Evidence{}, history.Undecided, ""},
+		"a job has kept the failure":     {"failed job", history.Evidence{Claimed: historytest.Exits(1)}, history.Failed, ""},
+		"all orders have expired":        {"", history.Evidence{Batch: live(wire.BatchDone, 0, 0, 2)}, history.Unproven, ""},
+		"the plane has forgotten it":     {"good job", history.Evidence{Claimed: historytest.Exits(0, 0)}, history.Good, ""},
+		"a verdict spares the proofs":    {"good member", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0)}, history.Good, ""},
+		"that of a former key does not":  {"good gone", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), Orders: 3}, history.Undecided, ""},
+		"the results are forgotten":      {"good gone", history.Evidence{Batch: live(wire.BatchActive, 0, 0, 0)}, history.Good, "gone"},
+		"the plane takes a failure back": {"failed member", history.Evidence{Batch: live(wire.BatchDone, 0, 2, 0), Orders: 2, Signed: historytest.Exits(0, 0)}, history.Failed, ""},
+		"a retry fixes a failure":        {"failed member", history.Evidence{Batch: live(wire.BatchDone, 1, 2, 0), Orders: 2, Signed: historytest.Exits(0, 0)}, history.Good, ""},
+	} {
+		r := historytest.Plain("v1 unproven job")
+		v := r.Latest()
+		v.Canary = 2
+		v.Rings = true
+		v.Content.Pacing.MaxFailed = 2
+		if state, signer, has := strings.Cut(c.verdict, " "); has {
+			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: v.Header, State: state}, Signer: signer})
+		}
+		if got := r.Judge(v, c.found); got.State != c.want || got.VouchedBy != c.vouchedBy {
+			t.Errorf("%s: got %s, vouched for by %q", name, got.State, got.VouchedBy)
+		}
+	}
+}
+
+func TestVerdictCountsOnlyFromTeamOrPublisher(t *testing.T) { // R53
+	for signer, want := range map[string]bool{"member": true, "job": true, "gone": true, "uploader": false, "stranger": false} {
+		r := historytest.Plain("v1 unproven job")
+		r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: r.Latest().Header, State: history.Good}, Signer: signer})
+		if got := r.Latest().Verdict != nil || r.Latest().Claim != nil; got != want {
+			t.Errorf("the verdict of %s counts: %v", signer, got)
+		}
+	}
+}
+
+func TestHiddenVerdictBringsNoEarlierVersionBack(t *testing.T) { // R53
+	for name, sign := range map[string]func(*history.Release){
+		"a machine has the version": func(r *history.Release) { historytest.AddMachine(r, "kiosk", 2) },
+		"a later version calls it ended": func(r *history.Release) {
+			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: r.Revision(2).Header, State: history.Good}, Signer: "member"})
+			r.Latest().Ended = []int64{2}
+		},
+		"a later version names it": func(r *history.Release) { r.Latest().LastGood = 2 },
+	} {
+		r := historytest.Plain("v1 good", "v2 good", "v3 failed")
+		sign(r)
+		if got := r.Judge(r.Revision(2), history.Evidence{}); got.State != history.Undecided {
+			t.Errorf("%s, and it is %s", name, got.State)
+		}
+	}
+}
+
+func TestUnsignedRoundBringsNoEarlierVersionBack(t *testing.T) { // R53
+	r := historytest.Plain("v1 good", "v2 good")
+	historytest.AddMachine(r, "kiosk", 2)
+	if got := r.Judge(r.Latest(), history.Evidence{Batch: &wire.Batch{State: wire.BatchActive, Round: 1}, Orders: 1}); got.State != history.Undecided {
+		t.Errorf("the version is %s", got.State)
+	}
+}

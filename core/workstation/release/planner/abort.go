@@ -1,0 +1,141 @@
+package planner
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// A version that is not good is no machine's target. A rollback therefore only has to abort its rollout: it ends the version,
+// cancels the waiting orders, and publishes the earlier version for just the machines that may have changed. The other
+// machines keep the number that they have, so no sync sends them anything.
+//
+// The verdict is stored first and the rollback last. After a crash between them, the same command does the rest.
+
+// abortedBy returns the readable revision whose rollout a good rollback has ended, or nil.
+func abortedBy(r *history.Release, rollback *history.Revision) *history.Revision {
+	if bad := r.Revision(rollback.Aborts); bad != nil && bad.Content != nil && history.IsGood(rollback) {
+		return bad
+	}
+	return nil
+}
+
+// IsRolledBack reports whether a version is aborted, and its rollback is good or has needed no order.
+func IsRolledBack(r *history.Release, bad *history.Revision) bool {
+	switch {
+	case !bad.IsAborted():
+		return false
+	case slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.Aborts == bad.Number && history.IsGood(v) }):
+		return true
+	case bad.Content == nil, slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return len(WaitingForVersion(m, bad)) > 0 }):
+		return false
+	}
+	withFrozen := history.Selection{Names: history.NamesOf(r.Machines)}
+	return len(ToRollBack(r, Rollback{From: bad, For: ringOf(r, bad), Typed: withFrozen})) == 0
+}
+
+// CoversRing reports whether a rollback selects all machines of the version that it leaves.
+func CoversRing(r *history.Release, rollback Rollback) bool {
+	ring := history.Filter(r.MachinesOf(ringOf(r, rollback.From)), rollback.From.Selects)
+	selected, _ := rollback.For.Choose(ring) // ChooseRollback has parsed it
+	return len(selected) == len(ring)
+}
+
+// CanAbort reports whether a rollback can spare the machines that have not begun the bad version.
+func CanAbort(r *history.Release, rollback Rollback) bool {
+	bad := rollback.From
+	mayHaveBeenGood := bad.Proved || bad.Batch == nil
+	switch {
+	case !r.HasRings, !r.PlaneHasRings, bad.Content == nil: // the rollback cannot select single machines
+		return false
+	case bad.TakesBack != 0, bad.Aborts != 0: // the command repeats an unfinished rollback
+		return false
+	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // only a later number keeps machines from catching up with it
+		return false
+	case bad.HasEnded():
+		return true
+	}
+	// If the version goes on for other machines, it can still become good, and the selected machines need a later number.
+	return CoversRing(r, rollback)
+}
+
+// LeavesGoodVersion reports whether --to names another version than a machine would have without the bad version.
+func LeavesGoodVersion(r *history.Release, rollback Rollback) bool {
+	others := candidatesWithout(r, rollback.From)
+	return rollback.Exact && slices.ContainsFunc(r.MachinesOf(rollback.For), func(m *history.Machine) bool {
+		target := others.Assign(m).Target
+		return target == nil || target.Version != rollback.To.Version
+	})
+}
+
+func candidatesWithout(r *history.Release, bad *history.Revision) history.Candidates {
+	return slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v == bad })
+}
+
+// mayHaveBegun reports whether a machine may have run an order. A retry hides what happened in the earlier rounds.
+func mayHaveBegun(o wire.OrderRecord) bool {
+	isRetry := o.ID != o.Batch
+	return o.ClaimedAt != nil || o.MayHaveRun() || isRetry
+}
+
+// needsRollback reports whether a machine needs an order to be at a good version. target is the version that the machine
+// should have without the bad version, or nil.
+func needsRollback(r *history.Release, m *history.Machine, bad, target *history.Revision) bool {
+	var wanted int64
+	if target != nil {
+		wanted = target.Mark().Number
+	}
+	for _, o := range m.Report.Orders {
+		if !history.IsOrderOf(o, r.Name) || o.Release.Number <= wanted {
+			continue
+		}
+		staysOpen := standing.IsOpen(&o) && *o.Release != bad.Mark()
+		if mayHaveBegun(o) || staysOpen {
+			return true
+		}
+	}
+	mayBeForgotten := bad.Batch == nil || r.Rights.Now.Sub(time.UnixMilli(bad.Number)) > history.OrderLife
+	hasResult := slices.ContainsFunc(bad.Signed, func(result history.SignedResult) bool { return result.Machine == m.ID })
+	switch {
+	case m.Installed(r.Name).Number > wanted:
+		return true
+	case hasResult && bad.Mark().Number > wanted: // a late check can still report the earlier version
+		return true
+	case m.OrderFor(bad) == nil && mayBeForgotten: // the plane cannot show that the machine never began
+		return true
+	case target == nil: // only the bad version has brought the machine into the release
+		return false
+	}
+	return m.LacksVersion(target) || r.CheckUsable(target) != nil
+}
+
+// ToRollBack returns the selected machines that need an order.
+func ToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
+	others := candidatesWithout(r, rollback.From)
+	return history.Filter(Unfrozen(r, r.MachinesOf(rollback.For), rollback.Typed), func(m *history.Machine) bool {
+		return needsRollback(r, m, rollback.From, others.Assign(m).Target)
+	})
+}
+
+// DoubtSecondRollback returns Plan.Doubt if machines have just returned to the good version that they would now leave.
+func DoubtSecondRollback(r *history.Release, rollback Rollback) string {
+	if !history.IsGood(rollback.From) {
+		return ""
+	}
+	all := r.Candidates()
+	for _, m := range r.MachinesOf(rollback.For) {
+		if latest := all.Assign(m).Latest; latest != nil && (latest.Aborts != 0 || latest.IsAborted()) {
+			return fmt.Sprintf("%s is already back at %s, and this goes further back, to %s", r.Name, rollback.From.Version, rollback.To.Version)
+		}
+	}
+	return ""
+}
+
+// WaitingForVersion returns the machine's unclaimed orders for a version.
+func WaitingForVersion(m *history.Machine, v *history.Revision) []wire.OrderRecord {
+	return slices.DeleteFunc(m.WaitingFor(v.Release), func(o wire.OrderRecord) bool { return *o.Release != v.Mark() })
+}

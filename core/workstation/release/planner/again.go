@@ -1,0 +1,64 @@
+package planner
+
+import (
+	"cmp"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// ChooseAgain returns the selected machines. It returns an error unless each can get the version that it should have.
+// A machine with a lost version can only get a new entry, for its next version.
+func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
+	if err := cmp.Or(r.RequireRings("--again"), r.CheckComplete()); err != nil {
+		return nil, err
+	}
+	machines, err := typed.ChooseTyped(r.Machines)
+	if err != nil {
+		return nil, err
+	}
+	all := r.Candidates()
+	inRelease := history.Filter(machines, func(m *history.Machine) bool { return all.Assign(m).Latest != nil || m.Installed(r.Name).Number != 0 })
+	if typed.Selector != "" && len(inRelease) > 0 { // a site can have other machines too
+		machines = inRelease
+	}
+	for _, m := range machines {
+		a := pin(r, m, all.Assign(m))
+		if a.Target == nil {
+			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.DisplayName()).WithSteps(remedy.Look("", "release", "ls", r.Name))
+		}
+		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckAfterGaps(a.Target)); err != nil {
+			return nil, err
+		}
+		state := stateOf(r, m, a)
+		if state.Lost && !newEntries {
+			return nil, fault.New(fault.Refused, history.CodeMissing, "%s has %s, which the depot has lost", m.DisplayName(), view.Clean(state.Has.String())).
+				WithSteps(remedy.Fix("publish that version again, or return the machine to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
+		}
+		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {
+			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.DisplayName(), view.Clean(state.Has.String())).
+				WithSteps(remedy.Fix("to return it to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
+		}
+		if !state.Lost && state.current() == nil && m.IsFrozen(r.Name) {
+			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), view.Clean(state.Has.String())).
+				WithSteps(remedy.Fix("publish that version again, and name the machine"))
+		}
+		chosen = append(chosen, state)
+	}
+	return chosen, nil
+}
+
+// lacksEntry reports whether a member has replaced the entry with which a machine has installed its version.
+func lacksEntry(r *history.Release, m *history.Machine) bool {
+	has := m.Installed(r.Name)
+	installed := r.Revision(has.Number)
+	if !m.Report.Rings || installed == nil || installed.Entries == 0 {
+		return false
+	}
+	return history.Find(r.Revisions, func(v *history.Revision) bool {
+		return v.NewEntries && v.Entries > max(has.Entry, installed.Entries) && v.Selects(m)
+	}) != nil
+}

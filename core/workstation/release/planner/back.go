@@ -1,0 +1,232 @@
+package planner
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Rollback is an earlier version, and the machines that return to it.
+type Rollback struct {
+	To  *history.Revision
+	For history.Selection
+
+	From  *history.Revision
+	Typed history.Selection // see delivery
+	Exact bool              // the person has named the version
+}
+
+// ChooseRollback decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
+// of the latest version or promotion, unless that would be a guess.
+func ChooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
+	rollback, err := chooseRollback(r, typed)
+	if err == nil && typed == nil {
+		err = cmp.Or(checkLatestNotLost(r, rollback), checkOneSuspect(r, rollback.From))
+	}
+	return rollback, err
+}
+
+// ChooseRollbackTo is ChooseRollback for a version that the person names. It must be a good version for all the machines.
+func ChooseRollbackTo(r *history.Release, version string, typed history.Selection) (rollback Rollback, err error) {
+	if err := r.CheckComplete(); err != nil {
+		return rollback, err
+	}
+	if r.LastNamed(version) == nil {
+		return rollback, r.ErrNoVersion(version)
+	}
+	rollback = Rollback{Typed: typed, Exact: true}
+	if rollback.From, rollback.For, err = narrowBack(r, typed); err != nil {
+		return rollback, err
+	}
+	if history.IsGood(rollback.From) && rollback.From.Version == version {
+		return rollback, fault.New(fault.Refused, "already_back", "%s is already the version for %s", rollback.From.Mark(), typed).
+			WithSteps(remedy.Look("to see the machines", "release", "ls", r.Name))
+	}
+	machines := r.MachinesOf(rollback.For)
+	rollback.To = history.Find(r.Versions(), func(v *history.Revision) bool {
+		return v.Version == version && history.IsGood(v) && len(history.Filter(machines, v.Selects)) == len(machines)
+	})
+	if rollback.To == nil {
+		return rollback, fault.New(fault.Refused, "version_not_good", "%s=%s is not a good version for all of %s", r.Name, version, typed).
+			WithSteps(remedy.Look("", "release", "ls", r.Name))
+	}
+	if err := r.CheckNotHeld(rollback.To); err != nil {
+		return rollback, err
+	}
+	return rollback, r.CheckFiles(rollback.To)
+}
+
+// chooseRollback chooses the last good version that selected all the machines. It skips versions that were taken back, so that a
+// second rollback does not undo the first.
+func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
+	if err := r.CheckComplete(); err != nil {
+		return Rollback{}, err
+	}
+	rollback := Rollback{From: r.Latest()}
+	if errors.Is(rollback.From.Unreadable, history.ErrNoTeamKey) {
+		return rollback, rollback.From.Unreadable
+	}
+	var err error
+	hasRing := r.HasRings && rollback.From.Content != nil
+	if typed != nil {
+		hasRing = true
+		rollback.Typed = *typed
+		rollback.From, rollback.For, err = narrowBack(r, *typed)
+	} else if hasRing {
+		rollback.For = ringOf(r, cmp.Or(abortedBy(r, rollback.From), rollback.From))
+	}
+	var machines []*history.Machine
+	if err == nil && hasRing {
+		machines, err = rollback.For.Choose(r.Machines)
+	}
+	if err == nil {
+		rollback.To, err = VersionBefore(r, rollback.From, machines)
+	}
+	if err == nil && !hasRing {
+		rollback.For = rollback.To.Selection()
+	}
+	return rollback, err
+}
+
+// ringOf selects the machines of a version or promotion. It leaves out the pilots that should keep a later good version,
+// or the same version after a failed promotion.
+func ringOf(r *history.Release, v *history.Revision) history.Selection {
+	all := r.Candidates()
+	parts := v.Selection().Parts()
+	for _, other := range all {
+		if history.IsGood(v) && history.IsGood(other) && other.Mark() == v.Mark() && other.Content != nil {
+			parts = append(parts, other.Selection().Parts()...)
+		}
+	}
+	ring := history.AnyOf(parts)
+	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
+	pilots := history.Filter(machines, func(m *history.Machine) bool {
+		target := all.Assign(m).Target
+		switch {
+		case target == nil, target == v:
+			return false
+		case target.Aborts == v.Number, target.Restores(v): // the machine has only returned from an aborted version
+			return false
+		case target.Mark() == v.Mark():
+			return target.State != v.State
+		}
+		return target.Mark().Number > v.Mark().Number
+	})
+	return ring.Without(history.NamesOf(pilots))
+}
+
+// narrowBack returns the version that the selected machines leave, and a selection that adds no machine to the release.
+func narrowBack(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
+	if err := r.RequireRings("a selection for fleet release back"); err != nil {
+		return nil, typed, err
+	}
+	chosen, err := typed.ChooseTyped(r.Machines)
+	if err != nil {
+		return nil, typed, err
+	}
+	all := r.Candidates()
+	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).Latest != nil })
+	var parts []history.Selection
+	blamesTarget := blamesTarget(r, machines)
+	rolledBack := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return !IsRolledBack(r, v) })
+	for _, m := range machines {
+		leaves := all.Assign(m).Latest
+		repeatsBack := hasLostBack(r, m, all.Assign(m).Target)
+		if blamesTarget || repeatsBack {
+			leaves = all.Assign(m).Target
+		}
+		if leaves.Unreadable != nil {
+			return nil, typed, leaves.Unreadable
+		}
+		parts = history.AnyOf(append(parts, leaves.Selection().Parts()...)).Parts()
+		if target := all.Assign(m).Target; target != nil && slices.Contains(rolledBack, leaves) {
+			leaves = target // the machine needed no order in that rollback
+		}
+		if has := r.Revision(m.Installed(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
+			leaves = has
+		} else if keepsLost(r, m, leaves) && !repeatsBack {
+			leaves = lostVersionOf(r, m)
+		}
+		if from != nil && leaves.Restores(from) {
+			continue
+		}
+		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
+			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
+				WithSteps(remedy.Look("select the machines of one version; to see them", "release", "ls", r.Name))
+		}
+		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {
+			continue // aborting a promotion would leave the version on its pilots
+		}
+		from = leaves
+	}
+	if from == nil {
+		if err := checkNoKeeper(r, chosen); err != nil {
+			return nil, typed, err
+		}
+		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine of %s matches %s", r.Name, typed)
+	}
+	if len(typed.Names) > 0 {
+		return from, history.Selection{Names: history.NamesOf(machines)}, nil
+	}
+	for i, part := range parts {
+		switch {
+		case history.Selection{Selector: part.Selector}.Covers(typed):
+			parts[i].Selector = typed.Selector
+		case !(history.Selection{Selector: typed.Selector}).Covers(part):
+			parts[i].Selector += "," + typed.Selector
+		}
+		parts[i].Except = slices.Concat(part.Except, typed.Except)
+	}
+	return from, history.AnyOf(parts), nil
+}
+
+// VersionBefore returns the good version to which these machines return from a version. Without machines, any good version fits.
+func VersionBefore(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
+	inForce := from.State == history.Good && r.CheckNotHeld(from) == nil
+	if inForce && from.TakesBack != 0 {
+		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, from.Version).
+			WithSteps(
+				remedy.Look("to see the machines", "release", "ls", r.Name),
+				remedy.Fix("for any other version, publish it again with fleet run --release"),
+			)
+	}
+	concerns := func(v *history.Revision) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.Selects) }
+	rollbacks := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *history.Revision) bool { return v.TakesBack == 0 })
+	earlier := slices.DeleteFunc(r.Versions(), func(v *history.Revision) bool {
+		takenBack := history.Find(rollbacks, func(later *history.Revision) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
+		return !v.HidesEarlier() || v.Mark().Number >= from.Mark().Number || !concerns(v) || takenBack || inForce && v.Version == from.Version
+	})
+	if isHeld := func(v *history.Revision) bool { return v.Held != nil }; isHeld(from) { // also skip the earlier versions of a removed key
+		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
+			earlier = trusted
+		}
+	}
+	hadVersion := history.Filter(machines, func(m *history.Machine) bool { return history.Candidates(earlier).Assign(m).Target != nil })
+	v := history.Find(earlier, func(v *history.Revision) bool {
+		same := history.Candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *history.Revision) bool { return other.Mark() != v.Mark() }))
+		return v.State == history.Undecided || !slices.ContainsFunc(hadVersion, func(m *history.Machine) bool { return same.Assign(m).Target == nil })
+	})
+	switch {
+	case v == nil && len(earlier) > 0:
+		return nil, fault.Usagef("the machines of %s had different versions before it", from.Mark()).
+			WithSteps(remedy.Fix("take back one ring after the other", "release", "back", r.Name, "-l", "SELECTOR").WithPlaceholder())
+	case v == nil:
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithSteps(remedy.Fix("publish a new version"))
+	case len(r.Gaps) > 0 && r.Gaps[0].Number > v.Number:
+		return nil, r.GapError(r.Gaps[0])
+	case v.State == history.Undecided:
+		return nil, history.UndecidedError(v)
+	}
+	if err := r.CheckNotHeld(v); err != nil {
+		return nil, fault.Of(err).WithSteps(
+			remedy.Fix("publish a new version"),
+			remedy.Fix("if you trust that version", "release", "keep", r.Name).AsAdmin(),
+		)
+	}
+	return v, r.CheckFiles(v)
+}

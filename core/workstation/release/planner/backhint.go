@@ -1,0 +1,128 @@
+package planner
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// BackHint is a fleet release back that works for the machines of one good version.
+type BackHint struct {
+	From, To string
+	Machines []string
+	Args     []string // the words after "back"
+}
+
+// Step returns the rollback as a step. Its text is the prefix, followed by words such as "return k1, k2 from v3 to v2".
+func (h *BackHint) Step(prefix string) remedy.Step {
+	text := fmt.Sprintf("%s return %s from %s to %s", prefix, view.Names(h.Machines), h.From, h.To)
+	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
+}
+
+// hintBack returns nil if the version's machines have no rollback.
+func hintBack(r *history.Release, v *history.Revision) *BackHint {
+	if !history.IsGood(v) || v.Content == nil {
+		return nil
+	}
+	ring := ringOf(r, v)
+	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
+	typed := new(withoutKeepers(r, typable(r, ring, machines), v))
+	machines, _ = typed.Choose(machines)
+	args := append([]string{r.Name}, typed.Args()...)
+	if !r.HasRings || !r.PlaneHasRings {
+		typed = nil
+		args = args[:1]
+	}
+	rollback, err := chooseRollback(r, typed)
+	if err != nil || len(machines) == 0 || rollback.From.Mark() != v.Mark() {
+		return nil
+	}
+	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args}
+}
+
+// withoutKeepers excludes the machines that have a lost version later than v, because they need a different rollback.
+// Machines whose lost version was itself a rollback stay selected. It excludes by ID, so that a new disk with the same name
+// does not get v.
+func withoutKeepers(r *history.Release, ring history.Selection, v *history.Revision) history.Selection {
+	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
+	var keepers []string
+	for _, m := range machines {
+		if keepsLost(r, m, v) && !hasLostBack(r, m, v) {
+			keepers = append(keepers, m.ID)
+		}
+	}
+	return ring.Without(keepers)
+}
+
+// typable returns a selection of a ring's machines that fits on a command line. It prefers labels to names, so that the
+// rollback also applies to machines that join later.
+func typable(r *history.Release, ring history.Selection, machines []*history.Machine) history.Selection {
+	for _, part := range ring.Parts() {
+		if chosen, _ := part.Choose(machines); len(chosen) == len(machines) && part.Args() != nil {
+			return part
+		}
+	}
+	if ring.NamesOnly() {
+		return history.Selection{Names: history.NamesOf(machines)}
+	}
+	all := r.Candidates()
+	others := history.Filter(r.Machines, func(m *history.Machine) bool { return all.Assign(m).Latest != nil && !slices.Contains(machines, m) })
+	return history.Selection{Except: history.NamesOf(others)}
+}
+
+// failsCheck reports whether the check of the version that the machine has runs and fails.
+func (s MachineState) failsCheck() bool { return s.Has.Unhealthy && !s.Has.CheckStopped }
+
+// failsAtTarget reports whether the machine has the version that it should have, and fails that version's check.
+func (s MachineState) failsAtTarget() bool {
+	return s.failsCheck() && s.Target != nil && s.Has.Number == s.Target.Mark().Number
+}
+
+// blamesTarget reports whether a rollback of these machines must mean their good version, and not a later failed version.
+// That is so if all of them have their good version, and its health check fails on at least one.
+func blamesTarget(r *history.Release, machines []*history.Machine) (fails bool) {
+	all := r.Candidates()
+	for _, m := range machines {
+		s := stateOf(r, m, all.Assign(m))
+		if s.Target == nil || s.Latest.State == history.Unproven || !s.isUpToDate() {
+			return false
+		}
+		fails = fails || s.failsAtTarget()
+	}
+	return fails
+}
+
+// checkOneSuspect returns an error if a rollback without a selection is ambiguous: pilots have a later version than the last
+// change, or only another version fails its health check.
+func checkOneSuspect(r *history.Release, last *history.Revision) error {
+	if !history.IsGood(last) || r.CheckNotHeld(last) != nil {
+		return nil
+	}
+	machines, err := Survey(r)
+	if err != nil {
+		return err
+	}
+	lastFails := slices.ContainsFunc(machines, func(m MachineState) bool { return m.failsAtTarget() && m.Target.Mark() == last.Mark() })
+	for _, m := range machines {
+		if m.Target == nil || m.Target.TakesBack != 0 {
+			continue
+		}
+		if m.Target.Mark().Number > last.Mark().Number || m.failsAtTarget() && !lastFails {
+			return fault.Usagef("fleet cannot tell whether to take back %s or %s, so select the machines", m.Target.Version, last.Version).
+				WithSteps(rollbackStep(r, m.Target), rollbackStep(r, last))
+		}
+	}
+	return nil
+}
+
+// rollbackStep returns the step that rolls back one version.
+func rollbackStep(r *history.Release, v *history.Revision) remedy.Step {
+	if back := hintBack(r, v); back != nil {
+		return back.Step("to")
+	}
+	return remedy.Look("to see the machines of "+v.Version, "release", "ls", r.Name)
+}

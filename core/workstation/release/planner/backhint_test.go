@@ -1,0 +1,100 @@
+package planner
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+)
+
+// installedRelease is WithRings after each machine has installed its version. The check fails on the machines in "unhealthy".
+func installedRelease(revisions, unhealthy string) *history.Release {
+	r := historytest.WithRings(strings.Split(revisions, ";")...)
+	for _, m := range r.Machines {
+		if v := r.Candidates().Assign(m).Target; v != nil {
+			m.Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), Unhealthy: strings.Contains(unhealthy, m.Name)}}
+		}
+	}
+	return r
+}
+
+func TestBackDoesNotGuessBetweenTwoVersions(t *testing.T) { // R53
+	const promotedLast = historytest.StableAndBeta + ";v7 good ring=beta;v5 good role=kiosk promotion"
+	const pilotedLast = "v3 good role=kiosk;" + historytest.StableAndBeta
+	const beta, stable = "fleet release back till -l ring=beta", "fleet release back till -l role=kiosk --except pilot"
+	for _, c := range []struct {
+		revisions, unhealthy string
+		hints                []string
+	}{
+		{promotedLast, "", []string{beta, stable}},
+		{promotedLast, "pilot", []string{beta, stable}},
+		{pilotedLast, "stable", []string{stable, beta}},
+		{pilotedLast, "", nil},
+		{pilotedLast, "pilot", nil},
+		{pilotedLast, "stable pilot", nil},
+		{historytest.StableAndBeta, "stable", []string{beta}}, // v4 has no rollback
+		{historytest.StableAndBeta + ";v7 good ring=beta;v8 failed ring=beta;v5 good role=kiosk promotion", "pilot", []string{beta, stable}},
+		{historytest.StableAndBeta + ";v7 good ring=beta;v8 unproven ring=beta;v5 good role=kiosk promotion", "pilot", []string{stable}},
+	} {
+		_, err := ChooseRollback(installedRelease(c.revisions, c.unhealthy), nil)
+		var hints []string
+		if err != nil {
+			hints = regexp.MustCompile("fleet release back.*").FindAllString(fault.Of(err).Hint, -1)
+		}
+		if (err == nil) != (c.hints == nil) || !slices.Equal(hints, c.hints) {
+			t.Errorf("%+v: got %q, %v", c, hints, err)
+		}
+	}
+}
+
+func TestFailingCheckHasRollbackForItsRing(t *testing.T) { // R53
+	for revisions, want := range map[string]string{
+		historytest.StableAndBeta + ";v7 good ring=beta;v5 good role=kiosk promotion": "v5: till -l ring=beta",
+		historytest.StableAndBeta + ";v5 good site=north promotion":                   "v4: till --all",
+		"v3 good role=kiosk;v4 good role=kiosk;v5 failed ring=beta":                   "v3: till -l role=kiosk",
+		"v4 good role=kiosk": "",
+	} {
+		var sum Summary
+		if err := addRings(installedRelease(revisions, "pilot"), &sum); err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		for _, m := range sum.Machines {
+			if m.Back != nil {
+				got += m.Back.To + ": " + strings.Join(m.Back.Args, " ")
+			}
+		}
+		if got != want {
+			t.Errorf("%s: got %q", revisions, got)
+		}
+	}
+}
+
+func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
+	for _, c := range []struct {
+		unhealthy, code string
+		warnings        int
+	}{{"pilot", "", 0}, {"office", "", 1}, {"stable office", "version_not_good", 0}} {
+		p, err := ChoosePromotion(installedRelease("v4 good role=kiosk;v5 good site=north", c.unhealthy), "v5", nil)
+		if historytest.CodeOf(err) != c.code || len(p.Warnings) != c.warnings {
+			t.Errorf("%+v: got %q, %v", c, p.Warnings, err)
+		}
+	}
+}
+
+func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
+	r := installedRelease(historytest.StableAndBeta, "pilot")
+	r.Machines[1].Report.Repeats = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
+	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != "version_not_good" {
+		t.Errorf("the promotion gets %v", err)
+	}
+	var sum Summary
+	if err := addRings(r, &sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].Back == nil {
+		t.Errorf("want a failed machine with a rollback, got %+v, %v", sum.Machines, err)
+	}
+}

@@ -1,0 +1,117 @@
+package planner
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Delivery says which machines get a version, when, and in which batch. It is plain data.
+type Delivery struct {
+	Version  *history.Revision
+	Content  history.Body // a copy of the version's, with the window and the pacing of these orders
+	Machines []*history.Machine
+	// At most one of the next two is set. Without them, the orders form the batch that publishes the version.
+	CatchesUp bool        // they form a batch of their own, whose failure does not count against the version
+	Continues *wire.Batch // they are added to this batch
+	// Repeats means that the machines have this number already, so that the batch says nothing about the version.
+	Repeats bool
+	// Typed is the selection that a person has given. A machine that it names gets its order in spite of a freeze.
+	Typed history.Selection
+
+	Options
+	FromDraft       bool // the command line has the files of the version
+	UploadsOwnFiles bool // the orders get those files, and not the files on the shelf
+}
+
+// NewDelivery returns the batch that publishes a version whose body is open.
+func NewDelivery(v *history.Revision, machines []*history.Machine) *Delivery {
+	return &Delivery{Version: v, Content: *v.Content, Machines: machines}
+}
+
+// RenewExpiry gives the orders a new expiry time, because the published time may have passed. They keep their --window.
+func (d *Delivery) RenewExpiry(now time.Time) {
+	work := &d.Content.Work
+	work.Until = time.Time{}
+	if !work.NotBefore.After(now) {
+		work.NotBefore = time.Time{}
+	}
+	work.Life = history.OrderLife
+}
+
+// newCatchUp returns a batch that gives a version to machines that lack it.
+func newCatchUp(v *history.Revision, machines []*history.Machine, now time.Time) *Delivery {
+	d := NewDelivery(v, machines)
+	d.CatchesUp = true
+	d.RenewExpiry(now)
+	return d
+}
+
+// newRound returns orders for a batch that the plane has.
+func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch, now time.Time) *Delivery {
+	d := NewDelivery(v, machines)
+	d.Continues = live
+	d.RenewExpiry(now)
+	return d
+}
+
+// NewNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
+// only if the mark removes the release, or if the plane has lied about the machine's version.
+func NewNotice(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
+	v := &history.Revision{Signer: author, Content: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
+	v.Header = history.Header{Release: mark.Name, Number: mark.Number}
+	v.Version = mark.Version
+	d := newCatchUp(v, machines, now)
+	d.Repeats = true
+	return d
+}
+
+// suitNewcomers drops the pacing if no machine of the batch has joined yet. Such machines are not in service, so one failure
+// need not cancel the other orders.
+func (d *Delivery) suitNewcomers() {
+	if !slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return m.Report.Admission == nil }) {
+		d.Content.Pacing = wire.Pacing{}
+	}
+}
+
+// RoundFor returns the round for further orders in a batch. New machines join a running round. All other orders begin a new
+// round.
+func RoundFor(live *wire.Batch, members map[string]bool, machines []*history.Machine) int {
+	if IsRunning(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return members[m.ID] }) {
+		return live.Round
+	}
+	return live.Round + 1
+}
+
+// Action returns what the orders do to their machines.
+func (d *Delivery) Action() Action {
+	switch {
+	case d.Version.Removes():
+		return Leaves
+	case d.Repeats && d.Content.Env[wire.AgainVariable] == "":
+		return RenewsCheck
+	}
+	return Installs
+}
+
+// IsRunning reports whether a batch can still hand out orders.
+func IsRunning(live *wire.Batch) bool {
+	return live.State == wire.BatchActive || live.State == wire.BatchPaused
+}
+
+// Options has the flags of a command line that change its orders, but not their version.
+type Options struct {
+	ExpiryChosen, WindowChosen, WithEach bool // see batch.Job
+}
+
+// TakeOptions gives the orders the selection, the times and the options of a command line.
+func (d *Delivery) TakeOptions(draft Publication, typed orderspec.Work) {
+	d.Content.Work.NotBefore = typed.NotBefore
+	d.Content.Work.Until = typed.Until
+	d.Content.Work.Life = typed.Life
+	d.Options = draft.Options
+	d.Typed = draft.Machines
+}

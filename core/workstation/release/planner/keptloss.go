@@ -1,0 +1,201 @@
+package planner
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file is about the machines that keep a version or an entry after a member has accepted its loss.
+
+// keepsLost reports whether a machine has a lost version, and no later version has taken its place. target can be nil.
+func keepsLost(r *history.Release, m *history.Machine, target *history.Revision) bool {
+	has := m.Installed(r.Name).Number
+	return r.IsLost(has) && has > r.Floor() && (target == nil || has > target.Mark().Number)
+}
+
+// keepersOfLost returns the machines with a lost version that no version in the depot selects.
+func keepersOfLost(r *history.Release) []*history.Machine {
+	all := r.Candidates()
+	return history.Filter(r.Machines, func(m *history.Machine) bool {
+		isRemoved := r.Latest() != nil && r.Latest().Removes() && r.Head() > m.Installed(r.Name).Number
+		return keepsLost(r, m, nil) && all.Assign(m).Latest == nil && !isRemoved
+	})
+}
+
+// describeKeeper describes a machine of keepersOfLost.
+func describeKeeper(r *history.Release, m *history.Machine) MachineSummary {
+	s := MachineState{Machine: m, Has: m.Installed(r.Name), Lost: true}
+	s.State = standing.Ahead
+	if s.Has.Unhealthy || s.Has.CheckStopped {
+		s.State = standing.Unhealthy
+	}
+	return s.describe()
+}
+
+// CheckNotAllLost returns an error if only machines still have the release.
+func CheckNotAllLost(r *history.Release) error {
+	keepers := keepersOfLost(r)
+	if r.Exists() || len(keepers) == 0 {
+		return nil
+	}
+	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost all versions of %s, which stays on %s", r.Name, view.Names(history.NamesOf(keepers))).
+		WithSteps(
+			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had such files"),
+			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
+				Destroying("the release, with its health check on all machines"),
+		)
+}
+
+// EntryOn returns the highest number that a machine's entry can have. An old agent does not report that number, so fleet
+// assumes that a lost version brought a new entry.
+func EntryOn(r *history.Release, m *history.Machine) int64 {
+	has := m.Installed(r.Name)
+	if has.Entry == 0 && r.IsLost(has.Number) {
+		return has.Number
+	}
+	return has.Entry
+}
+
+// needsLostEach reports whether v would run without the secret that a machine got with a lost version. v can be nil.
+func needsLostEach(r *history.Release, m *history.Machine, v *history.Revision) bool {
+	return (v == nil || v.Entries == 0) && keepsLost(r, m, nil) && r.IsLost(m.Installed(r.Name).Entry)
+}
+
+// CheckEachNotLost returns an error if a new version lacks entries only because the depot has lost them.
+func CheckEachNotLost(r *history.Release, v *history.Revision, machines []*history.Machine) error {
+	needing := history.Filter(machines, func(m *history.Machine) bool { return needsLostEach(r, m, v) })
+	if len(needing) == 0 {
+		return nil
+	}
+	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost the files of --each that %s has on %s", r.Name, view.Names(history.NamesOf(needing))).
+		WithSteps(remedy.Fix("publish this version with --each and the directory that has them"))
+}
+
+// hasLostEntry reports whether the depot may have only an earlier entry for a machine than the machine itself. The
+// machine would get no order for the next version.
+func hasLostEntry(r *history.Release, m MachineState) bool {
+	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(EntryOn(r, m.Machine)) {
+		return false
+	}
+	return history.Find(r.SetsFor(m.Target, m.Machine), func(v *history.Revision) bool {
+		return v.Entries > EntryOn(r, m.Machine) && (!v.NewEntries || v.Selects(m.Machine))
+	}) == nil
+}
+
+// mayLackPromotion reports whether a lost promotion can explain why a machine has a later version than it should have.
+func mayLackPromotion(r *history.Release, m MachineState) bool {
+	v := r.Revision(m.Has.Number)
+	if v == nil || m.Target == nil || v.Number <= m.Target.Mark().Number {
+		return false
+	}
+	isLater := func(s history.Span) bool { return s.First > v.Number }
+	return slices.ContainsFunc(r.LostSpans(), isLater) && v == r.LastNamed(v.Version) && v.TakesBack == 0 && checkPromotable(r, v) == nil
+}
+
+// lostVersionOf returns a placeholder for a machine's lost version, from which a rollback can start.
+func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
+	has := m.Installed(r.Name)
+	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: view.Clean(has.Version)}}
+}
+
+// hasLostBack reports whether the depot has lost the rollback that took a machine away from its target. target can be nil.
+func hasLostBack(r *history.Release, m *history.Machine, target *history.Revision) bool {
+	name := m.Installed(r.Name).Version
+	if target == nil || target.TakesBack != 0 || target.Version == name || !keepsLost(r, m, target) {
+		return false
+	}
+	return history.Find(r.Versions(), func(v *history.Revision) bool {
+		return v.Version == name && v.HidesEarlier() && v.Mark().Number < target.Mark().Number
+	}) != nil
+}
+
+// LostBack is a fleet release back that the depot has lost, so that other machines get the version that was taken back.
+type LostBack struct {
+	From     string
+	Machines []string    // those that have gone back
+	Repeats  []*BackHint // for the whole ring, and for these machines alone, because the selection is lost too
+}
+
+// findLostBack returns the first lost rollback that nobody has repeated, or nil.
+func findLostBack(r *history.Release, machines []MachineState) *LostBack {
+	var from *history.Revision
+	var names []string
+	for _, m := range machines {
+		if hasLostBack(r, m.Machine, m.Target) && !standing.IsOpen(m.Order) && (from == nil || from == m.Target) {
+			from = m.Target
+			names = append(names, m.DisplayName())
+		}
+	}
+	if from == nil {
+		return nil
+	}
+	lost := &LostBack{From: from.Version, Machines: names}
+	ring := hintBack(r, from)
+	if ring != nil {
+		lost.Repeats = append(lost.Repeats, ring)
+	}
+	if named := hintBackByName(r, names...); named != nil && (ring == nil || !slices.Equal(ring.Machines, names)) {
+		lost.Repeats = append(lost.Repeats, named)
+	}
+	return lost
+}
+
+// hintBackByName returns nil if these machines have no common rollback.
+func hintBackByName(r *history.Release, names ...string) *BackHint {
+	rollback, err := chooseRollback(r, &history.Selection{Names: names})
+	if err != nil {
+		return nil
+	}
+	return &BackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.For.Names, Args: append([]string{r.Name}, rollback.For.Names...)}
+}
+
+// hintBackFromLost returns nil if the machines of one lost version have no rollback to another version.
+func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHint {
+	has := machines[0].Installed(r.Name)
+	back := hintBackByName(r, history.NamesOf(machines)...)
+	if back == nil || back.To == has.Version {
+		return nil
+	}
+	back.From = view.Clean(has.Version)
+	return back
+}
+
+// checkLatestNotLost returns an error if a rollback without a selection could mean a lost version, or would replace a lost
+// version on a machine. It allows repeating a lost rollback.
+func checkLatestNotLost(r *history.Release, rollback Rollback) error {
+	all := r.Candidates()
+	returning, _ := rollback.For.Choose(r.Machines) // SetBody has parsed each part
+	for _, m := range r.Machines {
+		has := m.Installed(r.Name)
+		if !keepsLost(r, m, all.Assign(m).Target) || has.Version == rollback.To.Version {
+			continue
+		}
+		if has.Number < rollback.From.Number && !slices.Contains(returning, m) {
+			continue
+		}
+		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
+		first := remedy.Fix("to replace the lost version, publish a new version for " + view.Names(history.NamesOf(same)))
+		if back := hintBackFromLost(r, same...); back != nil {
+			first = back.Step("to")
+		}
+		return fault.Usagef("%s has %s, which the depot has lost, so name the machines that go back", m.DisplayName(), view.Clean(has.String())).
+			WithSteps(first, rollbackStep(r, rollback.From))
+	}
+	return nil
+}
+
+// checkNoKeeper returns an error if one of these machines has only a lost version, and so no rollback.
+func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
+	for _, m := range keepersOfLost(r) {
+		if slices.Contains(machines, m) {
+			return fault.New(fault.Refused, history.CodeMissing, "the depot has lost %s, and has no other version for %s", view.Clean(m.Installed(r.Name).String()), m.DisplayName()).
+				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,332 @@
+package planner
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Summary is the state of one release, as fleet release ls --json prints it.
+type Summary struct {
+	Name string `json:"name"`
+	// Latest is the version that was published last. Good is the latest good one, and For has its machines.
+	Latest *VersionSummary   `json:"latest"`
+	Good   *VersionSummary   `json:"good"`
+	For    history.Selection `json:"for"`
+	// Rings has the versions that machines should have, the latest first. A machine counts for the first one that selects it.
+	Rings []Ring `json:"rings"`
+	// Unselected counts the machines that keep a lost version, and are in no ring.
+	Unselected Counts `json:"-"`
+	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
+	BackTo string `json:"back_to,omitempty"`
+	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no rollback.
+	BackArgs []string `json:"-"`
+	// LostBack is nil unless a member should repeat a fleet release back.
+	LostBack *LostBack `json:"-"`
+	// LostEach names the machines whose next version needs --each, because the depot has lost the first such files.
+	LostEach []string `json:"-"`
+	// Problem says why no member signs orders for the release.
+	Problem      *wire.ErrorDetail `json:"problem,omitempty"`
+	ProblemSteps []remedy.Step     `json:"-"`
+	// Held says why a version in force is held, also if Problem is another one.
+	Held     string           `json:"-"`
+	Counts   Counts           `json:"counts"`
+	Machines []MachineSummary `json:"machines"`
+}
+
+// Ring is a version with the machines that should have it.
+type Ring struct {
+	VersionSummary
+	Counts Counts `json:"counts"`
+	// HasOpenOrders means that a machine has an open order for this version.
+	HasOpenOrders bool `json:"-"`
+}
+
+// VersionSummary describes a version.
+type VersionSummary struct {
+	Version  string             `json:"version"`
+	Number   int64              `json:"number"`
+	SignedAt wire.Time          `json:"signed_at"`
+	SignedBy string             `json:"signed_by"`
+	State    string             `json:"state"` // Good, Unproven, Failed, Cancelled or Undecided
+	Batch    string             `json:"batch"` // as PERSON:ID; empty if the plane does not have it
+	For      *history.Selection `json:"for,omitempty"`
+	Promoted bool               `json:"promoted,omitempty"` // the other fields describe a promotion of the version
+}
+
+// Counts counts the machines of a release by their states.
+type Counts struct {
+	Current   int `json:"current"`
+	Behind    int `json:"behind"`
+	Failed    int `json:"failed"`
+	Unhealthy int `json:"unhealthy"`
+	Ahead     int `json:"ahead"`
+	Frozen    int `json:"frozen,omitempty"`
+}
+
+func (c *Counts) add(state string) {
+	switch state {
+	case standing.Current:
+		c.Current++
+	case standing.Behind:
+		c.Behind++
+	case standing.Failed:
+		c.Failed++
+	case standing.Unhealthy:
+		c.Unhealthy++
+	case standing.Ahead:
+		c.Ahead++
+	case standing.Frozen:
+		c.Frozen++
+	}
+}
+
+// MachineSummary is the state of one machine in a release.
+type MachineSummary struct {
+	ID       string `json:"id"`
+	Name     string `json:"name"`
+	Presence string `json:"presence"`
+	State    string `json:"state"`   // see package standing
+	Version  string `json:"version"` // empty if it has none
+	Target   string `json:"target"`  // the version that it should have; empty if no good version selects it
+	// Order is the ID of the order that is on its way or has failed. Why describes it for a person.
+	Order    string `json:"order,omitempty"`
+	OnItsWay bool   `json:"on_its_way"`
+	Why      string `json:"why,omitempty"`
+	// CheckStopped means that the machine no longer runs the version's check. It then counts as unhealthy.
+	CheckStopped bool `json:"check_stopped,omitempty"`
+	// Lost means that the depot has lost the machine's version. The machine keeps it until a later version selects it.
+	Lost bool `json:"lost,omitempty"`
+	// MayLackPromotion means that the depot may have lost the promotion that gave the machine its version.
+	MayLackPromotion bool `json:"-"`
+	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
+	Remedy string `json:"remedy,omitempty"`
+	// Obstacle is why that remedy would fail. Only Book.Diagnose sets it.
+	Obstacle *fault.Error `json:"-"`
+	// FailsCheck means that the check of the machine's version fails, whatever its state is.
+	FailsCheck bool `json:"-"`
+	// Windowed is the order that is on its way, if that waits for its window.
+	Windowed *wire.OrderRecord `json:"-"`
+	// Back takes back the version whose check fails on the machine. It is nil without such a version or a rollback.
+	Back *BackHint `json:"-"`
+	wire.MachineRef
+}
+
+// Values of MachineSummary.Remedy.
+const (
+	RemedySync   = "sync"   // fleet release sync
+	RemedyFailed = "failed" // fleet release sync --failed
+	RemedyAgain  = "again"  // fleet release sync --again
+	RemedyEach   = "each"   // fleet release sync --again --each
+	RemedyBack   = "back"   // fleet release back
+)
+
+// Lacking returns the names of the machines that are behind a good version, with no order on its way.
+func (s Summary) Lacking() (names []string) {
+	for _, m := range s.Machines {
+		if m.Target != "" && m.State == standing.Behind && !m.OnItsWay {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// Summarize describes a release. It returns an error only if this computer cannot read the release.
+func Summarize(r *history.Release) (Summary, error) {
+	problem := cmp.Or(r.CheckComplete(), CheckNotAllLost(r))
+	sum := Summary{Name: r.Name, Rings: []Ring{}, Machines: []MachineSummary{}}
+	if r.Exists() {
+		err := addRings(r, &sum)
+		if errors.Is(err, history.ErrNoTeamKey) {
+			return sum, err
+		}
+		problem = cmp.Or(problem, err)
+	}
+	for _, m := range keepersOfLost(r) {
+		described := describeKeeper(r, m)
+		sum.Counts.add(described.State)
+		sum.Unselected.add(described.State)
+		sum.Machines = append(sum.Machines, described)
+	}
+	if f := fault.Of(problem); f != nil {
+		sum.Problem = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
+		sum.ProblemSteps = f.Steps()
+	}
+	return sum, nil
+}
+
+// addRings fills in as much as it can, also for a release that is held.
+func addRings(r *history.Release, sum *Summary) (problem error) {
+	machines, err := Survey(r)
+	if err != nil {
+		return err
+	}
+	sum.Latest = describeVersion(r, r.Latest())
+	sum.Good = describeVersion(r, r.LastGood())
+	if selection := cmp.Or(sum.Good, sum.Latest).For; selection != nil {
+		sum.For = *selection
+	}
+	if back, err := ChooseRollback(r, nil); err == nil {
+		sum.BackTo = back.To.Version
+	}
+	sum.LostBack = findLostBack(r, machines)
+	counts := map[*history.Revision]*Counts{}
+	for _, v := range r.InForce() {
+		counts[v] = new(Counts)
+	}
+	backHints := map[*history.Revision]*BackHint{}
+	for _, m := range machines {
+		ring := cmp.Or(m.Target, m.Latest)
+		if counts[ring] == nil {
+			counts[ring] = new(Counts)
+		}
+		problem = cmp.Or(problem, r.CheckAfterGaps(ring))
+		counts[ring].add(m.ShownState())
+		sum.Counts.add(m.ShownState())
+		described := m.describe()
+		described.Remedy = remedyFor(r, m)
+		described.MayLackPromotion = mayLackPromotion(r, m)
+		if m.Lost && needsLostEach(r, m.Machine, m.Target) && !described.OnItsWay {
+			sum.LostEach = append(sum.LostEach, m.DisplayName())
+		}
+		if m.failsAtTarget() {
+			if _, known := backHints[ring]; !known {
+				backHints[ring] = hintBack(r, ring)
+			}
+			described.Back = backHints[ring]
+		} else if m.Lost && m.State == standing.Unhealthy {
+			described.Back = hintBackFromLost(r, m.Machine)
+		}
+		sum.Machines = append(sum.Machines, described)
+	}
+	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
+		sum.BackArgs = rollbackArgs(r, sum.Machines[i].Name)
+		if sum.BackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == standing.Failed {
+			sum.BackArgs = []string{r.Name} // one command for all machines of the bad version
+		}
+	}
+	for _, v := range r.Candidates() {
+		if counts[v] != nil {
+			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return standing.IsOpen(m.OrderFor(v)) })
+			sum.Rings = append(sum.Rings, Ring{*describeVersion(r, v), *counts[v], awaited})
+			err := r.CheckUsable(v)
+			code := fault.CodeOf(err)
+			if (code == history.CodeHeld || code == history.CodeUndecided) && *counts[v] == (Counts{}) && v != r.Latest() {
+				continue // later versions have all its machines, so it blocks nothing
+			}
+			if code == history.CodeHeld {
+				sum.Held = cmp.Or(sum.Held, err.Error())
+			}
+		}
+		if counts[v] != nil || v == r.Latest() && v.State == history.Unproven {
+			problem = cmp.Or(problem, r.CheckUsable(v))
+		}
+	}
+	return problem
+}
+
+// remedyFor asks the code that plans a sync, so that a hint names only a command that does something.
+func remedyFor(r *history.Release, m MachineState) string {
+	switch {
+	case standing.IsOpen(m.Order), m.ShownState() == standing.Frozen:
+		return ""
+	case hasLostEntry(r, m):
+		return RemedyEach
+	case len(NeedsOf(r, m, Request{})) > 0:
+		return RemedySync
+	case len(NeedsOf(r, m, Request{Failed: true})) > 0:
+		return RemedyFailed
+	case m.State == standing.Current, m.State == standing.Behind, m.Target == nil, m.Lost && m.State != standing.Failed:
+		return ""
+	case m.State == standing.Ahead && m.Has.Version == m.Target.Version: // a former pilot that has gone back
+		return ""
+	case m.State == standing.Unhealthy && r.HasRings && m.Report.Rings:
+		return RemedyAgain
+	case m.State == standing.Unhealthy:
+		return ""
+	}
+	return RemedyBack
+}
+
+// rollbackArgs returns the arguments with which fleet release back works for this machine, or nil.
+func rollbackArgs(r *history.Release, machine string) []string {
+	if _, err := ChooseRollback(r, &history.Selection{Names: []string{machine}}); err == nil {
+		return []string{r.Name, machine}
+	}
+	if _, err := ChooseRollback(r, nil); err == nil && !r.HasRings {
+		return []string{r.Name}
+	}
+	return nil
+}
+
+func (s MachineState) describe() MachineSummary {
+	sum := MachineSummary{ID: s.ID, Name: s.DisplayName(), Presence: s.Report.Presence, State: s.ShownState(), Version: s.Has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
+	sum.Lost = s.Lost
+	sum.FailsCheck = s.failsCheck()
+	next := s.Order
+	if repair := s.RepeatOf(s.Has.Name); standing.IsOpen(repair) {
+		next = repair
+	}
+	if standing.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
+		sum.Windowed = next
+	}
+	sum.CheckStopped = s.Has.CheckStopped
+	sum.MachineRef = wire.RefTo(s.ID, s.Name)
+	if s.Target != nil && s.Target.State == history.Good {
+		sum.Target = s.Target.Version
+	}
+	if s.Order != nil {
+		sum.Order = s.Order.ID
+	}
+	return sum
+}
+
+func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
+	if v == nil {
+		return nil
+	}
+	sum := &VersionSummary{Version: v.Version, Number: v.Mark().Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: r.Rights.PersonOf(v.Signer), State: v.State}
+	sum.Promoted = v.Promotes != 0
+	if v.Content != nil {
+		sum.For = new(v.Selection())
+	}
+	if v.Batch != nil {
+		sum.Batch = wire.ActorName(v.Batch.Actor, v.Batch.Submitter) + ":" + v.BatchID()
+	}
+	return sum
+}
+
+// Concerns is what needs attention in a team's releases.
+type Concerns struct {
+	// Behind has, by release, the machines that lack its good version and have no order on its way.
+	Behind map[string][]string `json:"behind,omitempty"`
+	// Stopped has the releases for which no member signs orders.
+	Stopped []string `json:"stopped,omitempty"`
+	// Error says why the releases could not be read.
+	Error string `json:"error,omitempty"`
+}
+
+// ConcernsOf sums up a result of ListIfAny. It returns nil if all fields would be empty.
+func ConcernsOf(list []Summary, err error) *Concerns {
+	if err != nil {
+		return &Concerns{Error: fault.Of(err).Msg}
+	}
+	found := &Concerns{Behind: map[string][]string{}}
+	for _, r := range list {
+		if r.Problem != nil {
+			found.Stopped = append(found.Stopped, r.Name)
+		} else if names := r.Lacking(); names != nil {
+			found.Behind[r.Name] = names
+		}
+	}
+	if len(found.Behind)+len(found.Stopped) == 0 {
+		return nil
+	}
+	return found
+}

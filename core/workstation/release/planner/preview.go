@@ -1,0 +1,154 @@
+package planner
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Preview accounts for each machine of a release that a command concerns.
+type Preview struct {
+	Version  wire.ReleaseMark  // a sync's plan has only the name
+	For      history.Selection // of the revision that the plan stores, if any
+	Restores wire.ReleaseMark  // the earlier version that a rollback publishes again, if any
+	Outcomes []Outcome
+	Warnings []string
+	// Hints has commands that the person may want to run next.
+	Hints []remedy.Step
+	// Doubt says why the person may not have meant this plan, or is empty. A command then asks at a terminal, and
+	// warns in a script.
+	Doubt string
+}
+
+// Action is what a plan does to a machine.
+type Action string
+
+// The first three actions are orders.
+const (
+	Installs     Action = "install"
+	RenewsCheck  Action = "check"  // only the health check starts again
+	Leaves       Action = "remove" // the machine forgets the release
+	CancelsOrder Action = "cancel" // a waiting order is cancelled
+	Unchanged    Action = "unchanged"
+	Skipped      Action = "skipped" // the machine should get an order, and cannot
+)
+
+// actions has the sequence in which a plan lists them.
+var actions = []Action{Installs, RenewsCheck, Leaves, CancelsOrder, Unchanged, Skipped}
+
+// Effect is an action with its versions.
+type Effect struct {
+	Action Action           `json:"action"`
+	From   string           `json:"from"`         // the installed version; empty if there is none
+	To     string           `json:"to,omitempty"` // the version of the order
+	Reason string           `json:"reason,omitempty"`
+	Window wire.DailyWindow `json:"window,omitempty"` // of the order
+}
+
+// Outcome is an effect on one machine. A machine with two orders has two outcomes.
+type Outcome struct {
+	Effect
+	ID, Name string
+	Outside  bool  // the machine belongs to the release, but the command does not select it
+	Err      error // set if skipping the machine makes the command fail
+}
+
+// Change is one effect with the names of all its machines.
+type Change struct {
+	Effect
+	Machines []string `json:"machines"`
+}
+
+// Changes groups the outcomes, with the orders first.
+func (p *Preview) Changes() []Change {
+	changes := []Change{}
+	index := map[Effect]int{}
+	for _, o := range p.Outcomes {
+		i, known := index[o.Effect]
+		if !known {
+			i = len(changes)
+			index[o.Effect] = i
+			changes = append(changes, Change{Effect: o.Effect})
+		}
+		changes[i].Machines = append(changes[i].Machines, o.Name)
+	}
+	slices.SortStableFunc(changes, func(x, y Change) int {
+		return cmp.Or(cmp.Compare(slices.Index(actions, x.Action), slices.Index(actions, y.Action)), nameset.Compare(y.From, x.From))
+	})
+	return changes
+}
+
+// Has reports whether the plan has one of these actions.
+func (p *Preview) Has(wanted ...Action) bool {
+	return slices.ContainsFunc(p.Outcomes, func(o Outcome) bool { return slices.Contains(wanted, o.Action) })
+}
+
+// Add completes an outcome with its machine, and adds it.
+func (p *Preview) Add(m *history.Machine, o Outcome) {
+	o.ID, o.Name = m.ID, m.DisplayName()
+	o.From = m.Installed(p.Version.Name).Version
+	p.Outcomes = append(p.Outcomes, o)
+}
+
+// AddCancellations adds an outcome for each of these waiting orders.
+func (p *Preview) AddCancellations(m *history.Machine, orders []wire.OrderRecord) {
+	for _, o := range orders {
+		p.Add(m, Outcome{Effect: Effect{Action: CancelsOrder, To: o.Release.Version}})
+	}
+}
+
+// Unlisted returns the machines that have no outcome yet.
+func (p *Preview) Unlisted(machines []*history.Machine) []*history.Machine {
+	listed := map[string]bool{}
+	for _, o := range p.Outcomes {
+		listed[o.ID] = true
+	}
+	return history.Filter(machines, func(m *history.Machine) bool { return !listed[m.ID] })
+}
+
+// AddUnchanged adds those of the selected machines that have no outcome yet.
+func (p *Preview) AddUnchanged(selected []*history.Machine) {
+	for _, m := range p.Unlisted(selected) {
+		p.Add(m, Outcome{Effect: p.unchanged(m)})
+	}
+}
+
+// AddOthers adds the rest of the release's machines.
+func (p *Preview) AddOthers(r *history.Release) {
+	for _, m := range p.Unlisted(members(r)) {
+		p.Add(m, Outcome{Effect: p.unchanged(m), Outside: true})
+	}
+}
+
+func (p *Preview) unchanged(m *history.Machine) Effect {
+	for _, o := range m.Report.Orders {
+		if history.IsOrderOf(o, p.Version.Name) && standing.IsOpen(&o) {
+			return Effect{Action: Unchanged, Reason: "already has an order for " + cmp.Or(o.Release.Version, "the removal")}
+		}
+	}
+	switch has := m.Installed(p.Version.Name).Version; has {
+	case "":
+		return Effect{Action: Unchanged, Reason: "has no version"}
+	case p.Version.Version:
+		return Effect{Action: Unchanged}
+	default:
+		return Effect{Action: Unchanged, Reason: "keeps " + has}
+	}
+}
+
+// members returns the machines that have the release, or should have it as far as this computer can read.
+func members(r *history.Release) []*history.Machine {
+	all := r.Candidates()
+	return history.Filter(r.Machines, func(m *history.Machine) bool {
+		if m.Installed(r.Name).Version != "" {
+			return !m.IsRetired()
+		}
+		target := all.Assign(m).Target
+		return target != nil && target.Content != nil
+	})
+}

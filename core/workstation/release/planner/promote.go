@@ -1,0 +1,168 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Promotion adds a selection to a good version.
+type Promotion struct {
+	Version *history.Revision
+	For     history.Selection
+	// Done means that the version has this selection already.
+	Done bool
+
+	Machines []*history.Machine // those that get an order
+	Warnings []string
+	Typed    history.Selection // see delivery
+	Doubt    string            // see Plan.Doubt
+}
+
+// ChoosePromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
+func ChoosePromotion(r *history.Release, version string, typed *history.Selection) (p Promotion, _ error) {
+	if err := cmp.Or(r.RequireRings("fleet release promote"), r.CheckComplete()); err != nil {
+		return p, err
+	}
+	v := FindPublication(r, version)
+	if v == nil {
+		return p, r.ErrNoVersion(version)
+	}
+	if err := checkPromotable(r, v); err != nil {
+		return p, err
+	}
+	var own, earlier []history.Selection
+	for _, other := range r.InForce() {
+		switch {
+		case other.Unreadable != nil:
+			return p, other.Unreadable
+		case other.Mark().Number < v.Number:
+			earlier = append(earlier, other.Selection().Parts()...)
+		case other.Mark() == v.Mark() && history.IsGood(other):
+			own = append(own, other.Selection().Parts()...)
+		}
+	}
+	p.Version = v
+	switch {
+	case typed != nil:
+		if _, err := typed.ChooseTyped(r.Machines); err != nil {
+			return p, err
+		}
+		p.For = *typed
+		p.Typed = *typed
+	case len(earlier) > 0:
+		p.For = history.AnyOf(earlier)
+	case len(own) > 0:
+		p.For = history.AnyOf(own)
+	default:
+		return p, fault.New(fault.Refused, wire.OrderReplaced, "all machines should have later versions than %s", v.Mark()).WithSteps(remedy.Look("", "release", "ls", r.Name))
+	}
+	p.Done = p.For.IsCoveredBy(own)
+	matches, err := p.For.Matcher()
+	if err != nil || p.Done {
+		return p, err
+	}
+	selected := history.Filter(r.Machines, r.WithinReach(v, matches))
+	for _, other := range r.Candidates() {
+		waits := func(m *history.Machine) bool {
+			return standing.IsOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
+		}
+		if other.Base == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
+			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is under way", v.Mark()).
+				WithSteps(remedy.Look("", "order", "wait", other.Submitter+":"+other.BatchID()))
+		}
+	}
+	warnings, err := judgePilots(r, v)
+	if err != nil {
+		return p, err
+	}
+	p.Machines = r.Lacking(v, selected)
+	if len(p.Machines) == 0 {
+		return p, checkNotOvertaken(r, v, selected)
+	}
+	p.Warnings = warnings
+	if rings := describeRings(r, Unfrozen(r, p.Machines, p.Typed)); typed == nil && len(rings) > 1 {
+		p.Doubt = fmt.Sprintf("without a selection, %s goes to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
+	}
+	return p, nil
+}
+
+// describeRings names the version and the machines of each ring that has some of these machines.
+func describeRings(r *history.Release, machines []*history.Machine) (rings []string) {
+	all := r.Candidates()
+	// The machines that have returned from an aborted version still belong to their earlier ring.
+	published := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Aborts != 0 })
+	names := map[*history.Revision][]string{}
+	for _, m := range machines {
+		ring := cmp.Or(published.Assign(m).Target, all.Assign(m).Target)
+		names[ring] = append(names[ring], m.DisplayName())
+	}
+	for _, v := range all {
+		if len(names[v]) > 0 {
+			rings = append(rings, v.Version+" on "+view.Names(nameset.Fold(names[v])))
+		}
+	}
+	return rings
+}
+
+// judgePilots returns a warning if a version's check fails on some of the machines that have it, and an error if on all.
+func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ error) {
+	machines, err := Survey(r)
+	pilots := slices.DeleteFunc(machines, func(m MachineState) bool { return m.Has.Number != v.Number })
+	var failing []string
+	for _, m := range pilots {
+		if m.failsCheck() {
+			failing = append(failing, m.DisplayName())
+		}
+	}
+	if len(failing) == 0 {
+		return nil, err
+	}
+	if len(failing) < len(pilots) {
+		return []string{fmt.Sprintf("the health check of %s fails on %s", v.Mark(), view.Names(failing))}, nil
+	}
+	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), view.Names(failing)).
+		WithSteps(
+			remedy.Look("to see what to do", "overview"),
+			remedy.Fix("if the version is not the cause, fix the machine, or publish the version for all with fleet run --release"),
+		)
+}
+
+// checkNotOvertaken returns an error if a machine that is not a pilot of a version should have a later number.
+func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*history.Machine) error {
+	all := r.Candidates()
+	for _, m := range machines {
+		if target := all.Assign(m).Target; target != nil && target.Mark().Number > v.Number && !v.Selects(m) {
+			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get %s, because %s for %s was published after it", v.Mark(), target.Version, m.DisplayName()).
+				WithSteps(remedy.Fix("publish " + v.Version + " again for these machines with fleet run --release; fleet release get writes its files"))
+		}
+	}
+	return nil
+}
+
+func checkPromotable(r *history.Release, v *history.Revision) error {
+	if err := cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v)); err != nil {
+		return err
+	}
+	why := ""
+	switch {
+	case v.State != history.Good:
+		why = history.StateWords(v.State)
+	case v.Number < r.Floor():
+		why = "was ended by a later version"
+	case !slices.Contains(r.InForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBack == v.Number }) != nil:
+		why = "was taken back"
+	default:
+		return r.CheckFiles(v)
+	}
+	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Look("", "release", "ls", r.Name))
+}

@@ -1,0 +1,31 @@
+package planner
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// CheckRemovable is like CheckExists, but also accepts a release whose removal is not complete, or that only machines have.
+func CheckRemovable(r *history.Release) error {
+	if removal := r.Latest(); removal != nil && (len(r.Revisions) > 1 || len(StillToRemoveFrom(r, removal)) > 0) {
+		return nil
+	}
+	if slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return keepsLost(r, m, nil) }) {
+		return nil
+	}
+	return r.CheckExists()
+}
+
+// StillToRemoveFrom returns the machines that have a removed release or an order for it, and no order that removes it.
+func StillToRemoveFrom(r *history.Release, removal *history.Revision) []*history.Machine {
+	waits := func(o wire.OrderRecord) bool {
+		return o.Release != nil && o.Release.Name == r.Name && standing.IsOpen(&o)
+	}
+	return history.Filter(r.Machines, func(m *history.Machine) bool {
+		concerned := m.Installed(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)
+		return concerned && !m.NeverJoins() && !standing.IsOpen(m.OrderFor(removal))
+	})
+}

@@ -1,0 +1,80 @@
+package planner
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Repetition is what fleet does if a command line gives the latest version again.
+type Repetition struct {
+	*Delivery // for the machines that lack the version; there may be none
+	// Waiting has the machines with an open order in the version's batch. The command follows them too, or it would
+	// succeed before they have run.
+	Waiting []*history.Machine
+}
+
+// CanRepeat reports whether a version keeps its number if it is published again. A version that is not good needs a new
+// number once the plane has forgotten its batch, because machines would refuse the same order IDs.
+func CanRepeat(r *history.Release, v *history.Revision) bool {
+	if v == r.Latest() {
+		return v.State == history.Good || v.Batch != nil
+	}
+	lastOfRing := history.Find(r.Versions(), func(other *history.Revision) bool { return bytes.Equal(other.Scope, v.Scope) && !other.IsAborted() })
+	return v.Rings && r.CheckAfterGaps(v) == nil && v == lastOfRing && v.State == history.Good && slices.Contains(r.InForce(), v)
+}
+
+// PlanRepetition decides what a draft adds to a version that has the same work and for which CanRepeat is true.
+func PlanRepetition(r *history.Release, given *history.Revision, draft Publication, work *history.Body, machines []*history.Machine, now time.Time) (Repetition, error) {
+	v := *given
+	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.
+	isJob := errors.Is(v.Unreadable, history.ErrNoTeamKey)
+	var err error
+	if isJob {
+		work.Work.Release, work.Work.Each = new(v.Mark()), v.EachName
+		v.Content = work
+		err = r.CheckEntries(&v)
+	} else {
+		err = r.CheckNotHeld(&v)
+	}
+	if err != nil {
+		return Repetition{}, err
+	}
+	var repeat Repetition
+	lacking := r.Lacking(given, machines)
+	if v.State == history.Good {
+		repeat.Delivery = newCatchUp(&v, lacking, now)
+	} else {
+		repeat.Delivery = newRound(&v, lacking, v.Batch, now)
+	}
+	repeat.TakeOptions(draft, work.Work)
+	repeat.FromDraft = isJob
+	repeat.UploadsOwnFiles = isJob
+	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.CatchesUp { // a command follows one batch
+		repeat.Waiting = history.Filter(machines, func(m *history.Machine) bool {
+			return standing.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
+		})
+	}
+	return repeat, nil
+}
+
+// WindowWarnings says if the command's --window does not reach the orders that wait already.
+func (repeat Repetition) WindowWarnings() []string {
+	v := repeat.Version
+	unchanged := history.Filter(repeat.Waiting, func(m *history.Machine) bool {
+		o := m.OrderFor(v)
+		return o.ClaimedAt == nil && o.Window != v.Content.Work.Window
+	})
+	if !repeat.WindowChosen || len(unchanged) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("warning: --window does not change the waiting orders of %s; first run: fleet order cancel %s",
+		view.Names(history.NamesOf(unchanged)), printable.Shell(v.Submitter+":"+v.BatchID()))}
+}

@@ -1,0 +1,63 @@
+package planner
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// RetryOptions says what a retry repeats, and when.
+type RetryOptions struct {
+	New      bool // also order the selected machines that are not in the batch
+	WithEach bool
+	Window   *orderspec.Window
+}
+
+// PlanRetry decides which machines a retry orders. "repeats" says for each machine of the batch whether the person wants
+// its order repeated.
+func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*Delivery, error) {
+	mark := *live.About.Release
+	if mark.Removes() {
+		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
+	}
+	if live.About.Repeats() {
+		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithSteps(remedy.Fix("to repeat the orders that have failed", "release", "sync", mark.Name, "--failed"))
+	}
+	if err := r.CheckExists(); err != nil {
+		return nil, err
+	}
+	if err := r.CheckComplete(); err != nil {
+		return nil, err
+	}
+	s, err := Survey(r)
+	if err != nil {
+		return nil, err
+	}
+	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
+	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
+	if v == nil || v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v) {
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
+	}
+	if err := cmp.Or(r.CheckNotHeld(v), r.CheckAfterGaps(v)); err != nil {
+		return nil, err
+	}
+	machines := history.Filter(r.Lacking(v, r.Machines), func(m *history.Machine) bool {
+		repeat, inBatch := repeats[m.ID]
+		return (repeat || !inBatch && opts.New) && v.Selects(m)
+	})
+	d := newRound(v, machines, live, now)
+	if len(machines) == 0 {
+		return d, nil
+	}
+	d.WithEach = opts.WithEach
+	d.WindowChosen = opts.Window.DailySet
+	d.ExpiryChosen = opts.Window.ExpiresSet
+	return d, opts.Window.Apply(&d.Content.Work, now)
+}

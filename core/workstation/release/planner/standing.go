@@ -1,0 +1,127 @@
+package planner
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// position is an alias, because MachineState embeds another type with the name Machine.
+type position = standing.Machine
+
+// MachineState is the state of one machine in one release.
+type MachineState struct {
+	*history.Machine
+	position
+	history.Assignment
+	Has  wire.MachineRelease
+	Lost bool // see Release.keepsLost
+}
+
+// Survey compares the machines with a release that has a version. It leaves out those that the release is not for.
+func Survey(r *history.Release) (machines []MachineState, _ error) {
+	all := r.Candidates()
+	if v := history.Find(all, func(v *history.Revision) bool { return errors.Is(v.Unreadable, history.ErrNoTeamKey) }); v != nil {
+		return nil, v.Unreadable
+	}
+	noGood := history.Find(all, history.IsGood) == nil
+	for _, m := range r.Machines {
+		a := all.Assign(m)
+		if a.Latest == nil {
+			continue
+		}
+		isTried := a.Latest.State == history.Unproven || noGood
+		if a.Target != nil || isTried && (r.HasRings || a.Latest == r.Latest()) || r.HasRings && m.Installed(r.Name).Number != 0 {
+			machines = append(machines, stateOf(r, m, a))
+		}
+	}
+	return machines, nil
+}
+
+func stateOf(r *history.Release, m *history.Machine, a history.Assignment) MachineState {
+	a = pin(r, m, a)
+	has := m.Installed(r.Name)
+	versions := standing.Release{Latest: a.Latest.Mark(), Trying: a.Latest.State == history.Unproven}
+	if a.Target != nil {
+		versions.Good = new(a.Target.Mark())
+	}
+	lost := keepsLost(r, m, a.Target)
+	if lost {
+		versions.Good = &has.ReleaseMark
+		if has.Number > versions.Latest.Number {
+			versions.Latest = has.ReleaseMark
+		}
+	}
+	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost}
+	if m.IsFrozen(r.Name) {
+		s.Lacks, s.Renew = false, false
+	}
+	installed := r.Revision(has.Number)
+	repeat := m.RepeatOf(r.Name)
+	switch {
+	case s.State == standing.Ahead && installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled):
+		s.State = standing.Failed
+	case lost && s.State == standing.Current:
+		s.State = standing.Ahead
+	case !s.isUpToDate():
+	case standing.IsOpen(repeat):
+		s.Order = repeat
+	case standing.HasFailed(repeat):
+		s.State = standing.Failed
+		s.Order = repeat
+	}
+	if s.isUpToDate() && lacksEntry(r, m) {
+		s.State = standing.Behind
+	}
+	return s
+}
+
+func (s MachineState) isUpToDate() bool {
+	return s.State == standing.Current || s.State == standing.Unhealthy
+}
+
+// lacksTriedVersion reports whether the machine's latest version is unproven, and has neither reached it nor failed on it.
+func (s MachineState) lacksTriedVersion() bool {
+	return s.Latest.State == history.Unproven && s.LacksVersion(s.Latest) && !standing.HasFailed(s.OrderFor(s.Latest))
+}
+
+// current returns the version that the machine has and should have, or nil.
+func (s MachineState) current() *history.Revision {
+	switch {
+	case s.Target != nil && s.Has.Number == s.Target.Mark().Number:
+		return s.Target
+	case s.Latest.State == history.Unproven && s.Has.Number == s.Latest.Mark().Number:
+		return s.Latest
+	}
+	return nil
+}
+
+// why explains a state in a few words.
+func (s MachineState) why() string {
+	switch {
+	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
+		return fmt.Sprintf("%s ended with exit code %d", view.Clean(s.Order.Release.Version), *s.Order.Exit)
+	case s.Order != nil:
+		return view.Clean(s.Order.Release.Version) + " " + view.OrderState(*s.Order)
+	case s.ShownState() == standing.Frozen:
+		return ""
+	case s.State == standing.Failed:
+		return "has " + view.Clean(s.Has.Version) + ", which is not good"
+	case s.Lost && !s.Has.CheckStopped:
+		return "keeps a version that the depot has lost"
+	case s.State == standing.Ahead:
+		return "should have " + cmp.Or(s.Target, s.Latest).Version
+	case s.Has.CheckStopped:
+		return "its check has stopped"
+	case s.State == standing.Behind && s.current() != nil:
+		return "lacks its new entry"
+	case s.State == standing.Behind:
+		return "no order on its way"
+	}
+	return ""
+}

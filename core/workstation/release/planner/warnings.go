@@ -1,0 +1,45 @@
+package planner
+
+import (
+	"fmt"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// WindowNotes warns if machines could install work at a time of day that the person seems to avoid.
+func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Machine) (notes []string) {
+	if !work.Window.IsZero() {
+		return nil
+	}
+	if !work.NotBefore.IsZero() {
+		notes = append(notes, "machines that return or come later do not wait for the time of day in --not-before; for that, use --window 02:00-04:00")
+	}
+	all := r.Candidates()
+	for _, m := range machines {
+		if _, has := m.Labels[standing.WindowLabel]; has {
+			continue
+		}
+		if v := all.Assign(m).Target; v != nil && v.Content != nil && !v.Content.Work.Window.IsZero() {
+			return append(notes, fmt.Sprintf("%s has --window %s, and these orders have no window", v.Mark(), v.Content.Work.Window))
+		}
+	}
+	return notes
+}
+
+// DowngradeNotes warns if a plan replaces a version with one that was first published before it.
+func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
+	firstPublished := map[string]int64{}
+	for _, v := range r.Versions() {
+		firstPublished[v.Version] = v.Mark().Number
+	}
+	for _, change := range p.Changes() {
+		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
+			notes = append(notes, fmt.Sprintf("warning: %s goes back from %s to the earlier version %s on %s", r.Name, change.From, change.To, view.Names(nameset.Fold(change.Machines))))
+		}
+	}
+	return notes
+}

@@ -1,0 +1,190 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// No document changes, so a computer downloads and verifies each version, verdict and index once.
+//
+// The cache never adds a document: a copy counts only while the depot lists that name with the same size and time. Invariant 4
+// therefore holds as without a cache. Rights are checked by each command, and sealed parts stay sealed. A copy can hide that the
+// depot's disk has damaged a listed document, so --accept-gap empties the cache, and so does each new index.
+
+// cacheDir has, in the team's state, one file with a documentCache for each release.
+const cacheDir = "release-documents"
+
+// maxCacheBytes limits the file of one release. Ten versions a day that nobody prunes take several years to fill it.
+const maxCacheBytes = 256 << 20
+
+// documentCache has the documents of one release by their names.
+type documentCache map[string]cachedDocument
+
+// cachedDocument is a document whose signature is verified.
+type cachedDocument struct {
+	File   []byte    `json:"file"`
+	Signer string    `json:"signer"`
+	At     time.Time `json:"at"` // as in the listing; zero if this command has written the document
+
+	isFresh bool // it comes from the depot, and not from a file that can be damaged
+}
+
+// Memory is what one command has read and verified, so that reading a release again costs little.
+type Memory struct {
+	cached   map[string]documentCache // by release
+	versions map[history.Object]history.SignedDoc[history.VersionDoc]
+	verdicts map[history.Object]history.SignedDoc[history.VerdictDoc]
+	indexes  map[history.Object]history.SignedDoc[history.IndexDoc]
+	proven   map[history.SignedResult]bool
+	// isFreshJob is true for a job that has never read a release. Its container probably ends with the command.
+	isFreshJob bool
+}
+
+func newMemory(client *batch.Client) Memory {
+	known, _, _ := ReadNumbers(client) // ReadReleases reports the error
+	return Memory{
+		cached:     map[string]documentCache{},
+		versions:   map[history.Object]history.SignedDoc[history.VersionDoc]{},
+		verdicts:   map[history.Object]history.SignedDoc[history.VerdictDoc]{},
+		indexes:    map[history.Object]history.SignedDoc[history.IndexDoc]{},
+		proven:     map[history.SignedResult]bool{},
+		isFreshJob: client.Dirs.Job != nil && len(known) == 0,
+	}
+}
+
+// standsFor reports whether the copy is intact, and is the object that the depot lists.
+func (d cachedDocument) standsFor(o history.Object, listed depot.ShelfItem) bool {
+	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.At))
+	return isListed && (d.isFresh || history.Header{Kind: o.Kind, Release: o.Release, Number: o.Number}.ObjectOf(d.File, d.Signer) == o)
+}
+
+func isCacheable(o history.Object) bool {
+	return o.Kind == history.KindVersion || o.Kind == history.KindVerdict || o.Kind == history.KindIndex
+}
+
+// match returns the copies that count, and the objects that must be downloaded.
+func (c documentCache) match(objects []history.Object, listing map[string]depot.ShelfItem) (valid documentCache, lacking []history.Object) {
+	for _, o := range objects {
+		if _, known := c[o.Name]; o.Kind == history.KindIndex && !known {
+			c = nil
+		}
+	}
+	valid = documentCache{}
+	for _, o := range objects {
+		if d, known := c[o.Name]; known && d.standsFor(o, listing[o.Name]) {
+			d.At = listing[o.Name].At
+			valid[o.Name] = d
+		} else if isCacheable(o) {
+			lacking = append(lacking, o)
+		}
+	}
+	return valid, lacking
+}
+
+// fetch makes s.cached hold the listed documents of the releases, with at most one request.
+func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
+	var lacking []history.Object
+	for _, r := range releases {
+		before := s.loadCache(r.Name)
+		valid, rest := before.match(r.Objects, s.listing)
+		s.cached[r.Name] = valid
+		lacking = append(lacking, rest...)
+		if changes := len(rest) > 0 || len(valid) < len(before); changes && !s.isFreshJob {
+			defer s.saveCache(r.Name) // also after a failure, so that the next command continues
+		}
+	}
+	return s.download(ctx, lacking, func(o history.Object, file teamlist.File) error {
+		signer, err := file.Signer()
+		if err == nil {
+			s.cached[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].At, isFresh: true}
+		} else if o.Kind == history.KindIndex { // an invalid index must not count as new again
+			s.cached[o.Release][o.Name] = cachedDocument{}
+		}
+		return err
+	})
+}
+
+// download calls accept() for each object that still exists, and warns about those that accept() refuses.
+func (s *Shelf) download(ctx context.Context, objects []history.Object, accept func(history.Object, teamlist.File) error) error {
+	err := depot.ReadMany(ctx, s.Store, namesOfObjects(objects), func(item depot.ShelfItem, file []byte) {
+		o, _ := history.ParseObject(item.Name) // it is one of the objects
+		if err := accept(o, file); err != nil {
+			s.noteInvalid(o, err)
+		}
+	})
+	return operator.DepotFault(err)
+}
+
+// cachedDocuments parses objects that fetch has read, unless "parsed" has them.
+func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
+	for _, o := range objects {
+		cached, exists := s.cached[o.Release][o.Name]
+		if !exists || cached.Signer == "" {
+			continue
+		}
+		if _, known := parsed[o]; !known {
+			doc, err := parseDocument[T](s.Team.Chain.Identity, o, cached.File, cached.Signer)
+			if err != nil {
+				s.noteInvalid(o, err)
+				continue
+			}
+			parsed[o] = doc
+		}
+		docs = append(docs, parsed[o])
+	}
+	return docs
+}
+
+func cachePath(client *batch.Client, release string) (string, error) {
+	state, err := client.Dirs.TeamState(client.Plane.Team().List.Team)
+	return filepath.Join(state, cacheDir, release+".json"), err
+}
+
+// loadCache returns nil if the cache is missing, damaged or too large.
+func (s *Shelf) loadCache(release string) documentCache {
+	cache, loaded := s.cached[release]
+	if loaded || s.Client.SkipsCache {
+		return cache
+	}
+	path, err := cachePath(s.Client, release)
+	if err != nil {
+		return nil
+	}
+	return readCache(path, maxCacheBytes)
+}
+
+func readCache(path string, limit int64) (cache documentCache) {
+	if info, err := os.Stat(path); err != nil || info.Size() > limit {
+		return nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil || json.Unmarshal(text, &cache) != nil {
+		return nil
+	}
+	return cache
+}
+
+// saveCache needs no lock, because the file of any command is valid.
+func (s *Shelf) saveCache(release string) {
+	path, err := cachePath(s.Client, release)
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(path), 0o700)
+	}
+	if err == nil {
+		text, _ := json.Marshal(s.cached[release]) // after a failure, the empty file counts as damaged
+		err = durable.WriteFile(path, text, 0o600)
+	}
+	if err != nil {
+		s.Client.Progress.Verbosef("cannot cache the documents of %s: %v", release, err)
+	}
+}

@@ -1,0 +1,34 @@
+package storage
+
+import (
+	"encoding/json"
+	"errors"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+var errMalformed = errors.New("it is not what its name says")
+
+// OpenDocument verifies and parses an object. It skips unknown fields.
+func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File) (s history.SignedDoc[T], err error) {
+	if len(file) > depot.MaxObject {
+		return s, errMalformed
+	}
+	signer, err := file.Signer()
+	if err != nil {
+		return s, err
+	}
+	return parseDocument[T](team, o, file, signer)
+}
+
+// parseDocument is OpenDocument for a file whose signature is verified.
+func parseDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File, signer string) (history.SignedDoc[T], error) {
+	s := history.SignedDoc[T]{Signer: signer}
+	want := history.Header{Kind: history.KindPrefix + o.Kind, Team: team, Release: o.Release, Number: o.Number}
+	if json.Unmarshal(file.Text(), &s.Doc) != nil || s.Doc.Head() != want || want.ObjectOf(file, s.Signer) != o {
+		return s, errMalformed
+	}
+	return s, nil
+}

@@ -1,0 +1,321 @@
+package storage
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Entry is what one machine gets of --each.
+type Entry struct {
+	Archive []byte `json:"archive"`
+	Digest  string `json:"digest"` // random, because a job sees it
+}
+
+// EntrySet is the entries of one --each, which later versions can inherit. They can be large, so they are read only when an
+// order needs them.
+type EntrySet struct {
+	shelf   *Shelf
+	release *history.Release
+	now     time.Time
+	history.SetID
+
+	ByName map[string]Entry           // by the name of the machine, or by KEY=VALUE; nil until they are read
+	copies map[string]*wire.OrderEach // by copyTag; likewise
+	recent map[string]*wire.OrderEach // the copies that are younger than oneTimeFor
+	// The next two have what the depot does not have yet.
+	Added     map[string]Entry
+	newCopies map[string]*wire.OrderEach
+}
+
+// NewEntrySet returns a set of which nothing is read yet.
+func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) *EntrySet {
+	return &EntrySet{shelf: s, release: r, now: now, SetID: id, Added: map[string]Entry{}, newCopies: map[string]*wire.OrderEach{}}
+}
+
+// copyTag names a machine's copy of the entry with this name. It tells nothing to somebody who lacks the address. The copy of a
+// label's entry is found only while the machine has that label.
+func copyTag(address order.Address, name string) string {
+	sum := sha256.Sum256([]byte(address.String() + "\x00" + name))
+	return hex.EncodeToString(sum[:16])
+}
+
+// oneTimeFor is how long a job passes on a copy for the address of an admission. A machine can read it for at least 31 days
+// after it has joined, which leaves a week for the order.
+const oneTimeFor = 24 * 24 * time.Hour
+
+// acceptedObjects returns the documents of one kind whose names show a key that may add entries.
+func (s *EntrySet) acceptedObjects(kind string) []history.Object {
+	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool { return !s.accepts(s.release.Rights.SignerOf(o)) })
+}
+
+func (s *EntrySet) accepts(signer string) bool {
+	r := s.release
+	return r.TrustOf(signer) == history.Full || signer == s.EntriesBy && r.Rights.MayAddEntries(signer, r.Name)
+}
+
+// ReadCopies reads the machines' copies, once.
+func (s *EntrySet) ReadCopies(ctx context.Context) error {
+	if s.copies != nil {
+		return nil
+	}
+	docs, err := readDocuments[history.CopiesDoc](ctx, s.shelf, s.acceptedObjects(history.KindCopies))
+	if err != nil {
+		return err
+	}
+	s.copies = map[string]*wire.OrderEach{}
+	s.recent = map[string]*wire.OrderEach{}
+	for _, d := range docs {
+		if !s.accepts(d.Signer) {
+			continue
+		}
+		maps.Copy(s.copies, d.Doc.Copies)
+		if s.now.Sub(d.Doc.At) < oneTimeFor {
+			maps.Copy(s.recent, d.Doc.Copies)
+		}
+	}
+	return nil
+}
+
+// ReadEntries fills ByName, once. It needs the team's key.
+func (s *EntrySet) ReadEntries(ctx context.Context) error {
+	if s.ByName != nil {
+		return nil
+	}
+	docs, err := readDocuments[history.EntriesDoc](ctx, s.shelf, s.acceptedObjects(history.KindEntries))
+	if err != nil {
+		return err
+	}
+	if begun := s.release.Revision(s.Entries); begun != nil && len(docs) < begun.EntryParts {
+		return fault.New(fault.Refused, history.CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
+	}
+	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
+	entries := map[string]Entry{}
+	for _, d := range docs {
+		if !s.accepts(d.Signer) {
+			continue
+		}
+		part, err := unseal[map[string]Entry](s.shelf, d.Doc.Sealed)
+		if err != nil {
+			return err
+		}
+		maps.Copy(entries, part)
+	}
+	s.ByName = entries
+	return nil
+}
+
+// maxEntriesBytes limits the archives of one set together.
+const maxEntriesBytes = 64 << 20
+
+// NoteUnknown names the new entries for which the team has no machine, because they can be stray or misnamed files.
+func (s *EntrySet) NoteUnknown() {
+	unknown := maps.Clone(s.Added)
+	for _, m := range s.release.Machines {
+		delete(unknown, m.Name)
+		for key, value := range m.Labels {
+			delete(unknown, key+"="+value)
+		}
+	}
+	if len(unknown) > 0 {
+		s.shelf.Client.Progress.Notef("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+	}
+}
+
+// AddMissing adds the directory's entries that the set lacks, including entries for future machines. It returns the
+// directory's archives that differ from the stored entries.
+func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed map[string][]byte, _ error) {
+	if err := s.ReadEntries(ctx); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(string(dir))
+	if err != nil {
+		return nil, fault.Usagef("cannot use --each: %w", err)
+	}
+	size := 0
+	changed = map[string][]byte{}
+	for _, file := range files {
+		name := file.Name()
+		if !orderspec.IsEntryName(name) || batch.IsStray(name) && s.release.MachineNamed(name) == nil {
+			continue
+		}
+		if orderspec.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
+			if err := s.release.RequireRings("the entry " + name); err != nil {
+				return nil, err
+			}
+		}
+		archive, err := dir.Archive(name, s.EachName)
+		if err != nil && !s.release.HasMachineFor(name) {
+			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not the name of a machine: %s", name, err)
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if size += len(archive); size > maxEntriesBytes {
+			return nil, fault.Usagef("the entries in %s are larger than %d MiB together", string(dir), maxEntriesBytes>>20)
+		}
+		if known, has := s.ByName[name]; !has {
+			s.ByName[name] = Entry{archive, rand.Text()}
+			s.Added[name] = s.ByName[name]
+		} else if !batch.SameEntry(known.Archive, archive) {
+			changed[name] = archive
+		}
+	}
+	return changed, nil
+}
+
+// Source returns the entries for orders. It seals a copy if the depot has none, which store() then adds.
+func (s *EntrySet) Source(ctx context.Context) batch.EachSource {
+	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
+		if err := s.ReadCopies(ctx); err != nil {
+			return nil, err
+		}
+		if each := s.copyOf(to.Address, to.Name); each != nil {
+			return each, nil
+		}
+		if to.Unjoined != nil {
+			return s.storedCopy(to)
+		}
+		err := s.ReadEntries(ctx)
+		if errors.Is(err, history.ErrNoTeamKey) {
+			return s.storedCopy(to)
+		}
+		if err != nil {
+			return nil, err
+		}
+		name, err := s.Choose(to.Name, to.Labels)
+		if err != nil {
+			return nil, err
+		}
+		if each := s.copyOf(to.Address, name); each != nil {
+			return each, nil
+		}
+		e, tag := s.ByName[name], copyTag(to.Address, name)
+		each, err := batch.SealEach(s.EachName, e.Archive, e.Digest, to.Address)
+		if err != nil {
+			return nil, err
+		}
+		s.copies[tag], s.newCopies[tag] = each, each
+		return each, nil
+	}
+}
+
+// copyOf returns nil if nobody has sealed the entry with this name for the address.
+func (s *EntrySet) copyOf(address order.Address, name string) *wire.OrderEach {
+	if each := s.copies[copyTag(address, name)]; each != nil && each.Name == s.EachName {
+		return each
+	}
+	return nil
+}
+
+// IsSealedFor reports whether a machine has a copy of the entry with this name, for its present address or its admission.
+func (s *EntrySet) IsSealedFor(to batch.EachReceiver, name string) bool {
+	return s.copyOf(to.Address, name) != nil || s.copyOf(to.OneTime, name) != nil
+}
+
+// Choose returns the name of a machine's entry. The entries must have been read.
+func (s *EntrySet) Choose(machine string, labels map[string]string) (string, error) {
+	exists := func(name string) bool { return s.ByName[name].Archive != nil }
+	name, err := orderspec.ChooseEntry(machine, labels, exists)
+	if err == nil && !exists(name) {
+		return "", s.errNoEntry(machine)
+	}
+	return name, err
+}
+
+// storedCopy returns a machine's entry for a command that cannot or must not seal a new copy.
+func (s *EntrySet) storedCopy(to batch.EachReceiver) (*wire.OrderEach, error) {
+	name, err := orderspec.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.IsSealedFor(to, name) })
+	if err != nil {
+		return nil, err
+	}
+	if each := s.copyOf(to.Address, name); each != nil {
+		return each, nil
+	}
+	if to.Unjoined != nil {
+		return nil, to.Unjoined
+	}
+	return s.copyForAdmission(copyTag(to.OneTime, name))
+}
+
+func (s *EntrySet) errNoEntry(name string) error {
+	nearMiss := orderspec.NearMiss(name, slices.Sorted(maps.Keys(s.ByName)))
+	step := remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder()
+	if s.Entries > s.release.Head() { // this command publishes the set, so a sync may find no version
+		step = remedy.Fix("add a file with the machine's name to the directory of --each, and publish again")
+	}
+	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).WithSteps(step)
+}
+
+// copyForAdmission returns the copy that a member sealed before the machine joined. A job cannot seal a new copy.
+func (s *EntrySet) copyForAdmission(tag string) (*wire.OrderEach, error) {
+	if each := s.recent[tag]; each != nil && each.Name == s.EachName {
+		return each, nil
+	}
+	if s.copies[tag] != nil && s.recent[tag] == nil {
+		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because the entry of %s was sealed for the machine's admission more than %d days ago",
+			s.release.Name, oneTimeFor/(24*time.Hour)).WithSteps(remedy.Fix("a full member seals it for the machine itself with", "release", "sync"))
+	}
+	return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
+		WithSteps(remedy.Fix("a full member does that with", "release", "sync"))
+}
+
+// Store writes the new entries and copies.
+func (s *EntrySet) Store(ctx context.Context) error {
+	if len(s.Added) > 0 {
+		if err := s.shelf.CheckMaySeal(ctx); err != nil {
+			return err
+		}
+	}
+	r := s.release
+	for _, part := range inParts(s.Added, func(e Entry) int { return len(e.Archive) }) {
+		sealed, err := Seal(s.shelf, part)
+		if err != nil {
+			return err
+		}
+		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{Header: s.shelf.Header(history.KindEntries, r.Name, s.Entries), At: time.Now().UTC(), Sealed: sealed}, "the entries of "+r.Name); err != nil {
+			return err
+		}
+	}
+	clear(s.Added)
+	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
+		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{Header: s.shelf.Header(history.KindCopies, r.Name, s.Entries), At: time.Now().UTC(), Copies: part}, "the machines' copies of the entries of "+r.Name); err != nil {
+			return err
+		}
+	}
+	clear(s.newCopies)
+	return nil
+}
+
+// partBytes is the size from which a document takes no further entry. Encoded twice, it still fits into an object.
+const partBytes = 3 << 20
+
+func inParts[T Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
+	room := 0
+	for key, value := range all {
+		if room <= 0 {
+			parts = append(parts, map[string]T{})
+			room = partBytes
+		}
+		parts[len(parts)-1][key] = value
+		room -= len(key) + size(value)
+	}
+	return parts
+}

@@ -1,0 +1,133 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// ReadReleases reads the plane first and the depot second (invariant 4). Without names, it reads all releases.
+func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []string) ([]*history.Release, error) {
+	accepted, err := client.Plane.Lists().InForce()
+	if err != nil {
+		return nil, err
+	}
+	remembered, _, err := ReadNumbers(client)
+	if err != nil {
+		return nil, err
+	}
+	report, err := client.Results.Releases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	machines, err := readMachines(client.Plane, report)
+	if err != nil {
+		return nil, err
+	}
+	objects, err := s.List(ctx, names...)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	seen := history.Sightings(remembered, machines, report, now)
+	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsAhead(o.Number, now) })
+	if len(names) == 0 {
+		names = namesIn(objects, seen)
+	}
+	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.Former, history.ListedKeys(accepted), now)
+	var releases []*history.Release
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.Rings}
+		r.AddObjects(objects)
+		releases = append(releases, r)
+	}
+	if err := s.fetch(ctx, releases); err != nil {
+		return nil, err
+	}
+	for _, r := range releases {
+		s.openVersions(r)
+		r.Gaps = r.FindGaps(seen, report)
+	}
+	if err := judgeReleases(ctx, s, releases); err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.First(), y.First()) })
+	return releases, nil
+}
+
+func namesIn(objects []history.Object, seen []history.Sighting) []string {
+	names := map[string]bool{}
+	for _, o := range objects {
+		names[o.Release] = true
+	}
+	for _, s := range seen {
+		names[s.Mark.Name] = true
+	}
+	return slices.Collect(maps.Keys(names))
+}
+
+// readMachines returns the machines of the report that the team has signed.
+func readMachines(p *operator.Plane, report wire.ReleaseReport) (machines []*history.Machine, _ error) {
+	for _, row := range report.Machines {
+		entry, err := p.Entries().Get(row.ID)
+		if err != nil {
+			return nil, err
+		}
+		if entry.ID == "" {
+			continue
+		}
+		address, err := p.Machines().Address(row.ID)
+		if err != nil {
+			return nil, err
+		}
+		machines = append(machines, &history.Machine{ID: entry.ID, Name: entry.Name, Labels: entry.Labels, Report: row, Address: address.Value})
+	}
+	slices.SortFunc(machines, func(x, y *history.Machine) int {
+		return cmp.Or(nameset.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
+	})
+	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
+}
+
+// openVersions gives a release the documents that fetch has read, and decrypts their bodies.
+func (s *Shelf) openVersions(r *history.Release) {
+	versions := cachedDocuments(s, r.ObjectsOf(history.KindVersion, 0), s.versions)
+	verdicts := cachedDocuments(s, r.ObjectsOf(history.KindVerdict, 0), s.verdicts)
+	indexes := cachedDocuments(s, r.ObjectsOf(history.KindIndex, 0), s.indexes)
+	for _, index := range indexes {
+		r.Indexes = append(r.Indexes, index.Doc)
+	}
+	for _, doc := range versions {
+		r.AddRevision(doc)
+	}
+	r.DropFalseRemovals()
+	for _, doc := range verdicts {
+		r.AddVerdict(doc)
+	}
+	s.openBodies(r)
+}
+
+// openBodies decrypts the revisions. A job can open none, so it tries only the latest ones, to find those that are damaged.
+func (s *Shelf) openBodies(r *history.Release) {
+	var noKey error
+	if len(r.Revisions) > history.KeptRevisions && s.hasNoKeys() {
+		noKey = s.noKeyError()
+	}
+	for i, v := range slices.Backward(r.Revisions) { // a promotion needs the body of its version
+		v.Base = r.Revision(v.Promotes)
+		if noKey != nil && i >= history.KeptRevisions {
+			v.Unreadable = noKey
+		} else if opened, err := unseal[history.Body](s, v.Body); err != nil {
+			v.Unreadable = err
+		} else {
+			r.SetBody(v, opened)
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// QuestionsAtOnce limits the concurrent requests to the plane.
+const QuestionsAtOnce = 16
+
+// evidenceReader collects the evidence about versions. It is safe for concurrent use.
+type evidenceReader struct {
+	client  *batch.Client
+	claimed map[*history.Revision]history.Results
+	batches map[wire.BatchName]*wire.Batch // see planeclient.Client.LookUpBatches
+
+	verifying sync.Mutex // guards proven, and the client, which can learn a machine's key
+	proven    map[history.SignedResult]bool
+}
+
+// judgeReleases sets the state of each revision. It first judges by the verdicts alone. That shows which batches matter, so that
+// one request gets them all.
+func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (err error) {
+	e := &evidenceReader{client: s.Client, proven: s.proven, claimed: map[*history.Revision]history.Results{}}
+	var names []wire.BatchName
+	for _, r := range releases {
+		for _, v := range r.Revisions {
+			e.claimed[v] = e.verifyClaim(ctx, v)
+			v.Judgement = r.Judge(v, history.Evidence{Claimed: e.claimed[v]})
+		}
+		for v := range r.EachUnsettled {
+			names = append(names, v.BatchName())
+		}
+	}
+	if e.batches, err = e.client.Client.LookUpBatches(ctx, names); err != nil {
+		return err
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(QuestionsAtOnce)
+	for _, r := range releases {
+		group.Go(func() error { return e.judgeWithPlane(ctx, r) })
+	}
+	return group.Wait()
+}
+
+func (e *evidenceReader) judgeWithPlane(ctx context.Context, r *history.Release) error {
+	for v := range r.EachUnsettled {
+		found := history.Evidence{Claimed: e.claimed[v]}
+		if err := e.read(ctx, r, v, &found); err != nil {
+			return err
+		}
+		v.Judgement = r.Judge(v, found)
+	}
+	r.JudgePromotions()
+	return nil
+}
+
+// batchOf returns nil if the plane does not have the version's batch.
+func (e *evidenceReader) batchOf(ctx context.Context, v *history.Revision) (*wire.Batch, error) {
+	if live, known := e.batches[v.BatchName()]; known {
+		return live, nil
+	}
+	live, err := e.client.Client.Batch(ctx, v.Submitter, v.BatchID())
+	if err != nil && fault.Of(err).Exit == fault.NotFound {
+		return nil, nil
+	}
+	return &live, err
+}
+
+// verifyClaim returns the results in a job's verdict that machines of the team have signed for this version.
+func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (verified history.Results) {
+	if v.Claim == nil {
+		return nil
+	}
+	doc := v.Claim.Doc
+	proving := v.ProvingOrders(doc.Round)
+	for _, result := range doc.Results[:min(len(doc.Results), history.MaxResults)] {
+		if slices.Contains(proving, result.Order) && e.isSignedByTeam(ctx, result) {
+			verified.Add(result)
+		}
+		if doc.State == history.Good && verified.Successes() >= v.ProofsNeeded() { // the spare results change nothing
+			break
+		}
+	}
+	return verified
+}
+
+var errEnough = errors.New("enough rows are read")
+
+// spareProofs is how many successes a verdict keeps beyond those that it needs, because machines can be deleted.
+const spareProofs = 3
+
+// read asks the plane about a version's batch. It reads the orders only if the state is still open, and stops when
+// it has enough results.
+func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *history.Revision, found *history.Evidence) error {
+	live, err := e.batchOf(ctx, v)
+	if err != nil || live == nil {
+		return err
+	}
+	found.Batch = live
+	if state := r.Judge(v, *found).State; state != history.Unproven && state != history.Undecided || live.Counts.Succeeded+live.Counts.Failed == 0 {
+		return nil
+	}
+	proving := v.ProvingOrders(live.Round)
+	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+		found.Failure = found.Failure || o.Failed() && !standing.HasExpired(&o)
+		if !slices.Contains(proving, o.ID) {
+			return nil
+		}
+		found.Orders++
+		found.Success = found.Success || o.Succeeded()
+		hasProofs := found.Signed.Successes() >= v.ProofsNeeded()+spareProofs
+		if hasProofs && live.State != wire.BatchFailed {
+			return errEnough
+		}
+		isNews := o.Succeeded() && o.Settled() && !hasProofs || o.Failed() && found.Signed.Failures() < max(v.FailureLimit(), 1)
+		if !isNews || o.Exit == nil {
+			return nil
+		}
+		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, Exit: *o.Exit, Proof: o.Proof}); e.isSignedByTeam(ctx, result) {
+			found.Signed.Add(result)
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		return nil
+	}
+	return err
+}
+
+// isSignedByTeam reports whether a machine of the team has signed a result. Without a recorded key, a result proves nothing.
+func (e *evidenceReader) isSignedByTeam(ctx context.Context, result history.SignedResult) bool {
+	e.verifying.Lock()
+	defer e.verifying.Unlock()
+	if !e.proven[result] {
+		e.proven[result] = e.verifyResult(ctx, result)
+	}
+	return e.proven[result]
+}
+
+func (e *evidenceReader) verifyResult(ctx context.Context, result history.SignedResult) bool {
+	p := e.client.Plane
+	if !wire.IsMachineID(result.Machine) {
+		return false
+	}
+	if entry, _ := p.Entries().Get(result.Machine); entry.ID == "" {
+		return false
+	}
+	key, err := p.Machines().Key(result.Machine)
+	if err == nil && key == "" && e.client.OpenAdmitted(ctx, result.Machine) == nil { // it has joined after it got the order
+		key, err = p.Machines().Key(result.Machine)
+	}
+	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)
+}

@@ -1,0 +1,273 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/teamdir"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Shelf reads and writes the documents of a team's releases.
+type Shelf struct {
+	Store  depot.Shelf
+	Team   *teamdir.View
+	Client *batch.Client
+
+	listing map[string]depot.ShelfItem // from the last call of list
+	Memory
+
+	noKeyWarning sync.Once
+}
+
+// NewShelf returns the shelf of the client's team. It contacts nothing.
+func NewShelf(client *batch.Client) *Shelf {
+	team := client.Plane.Team()
+	return &Shelf{Store: client.Depot.Shelf(string(team.Chain.Identity)), Team: team, Client: client, Memory: newMemory(client)}
+}
+
+// List returns the objects whose names it understands. If one release is named, it lists only that release.
+func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history.Object, _ error) {
+	prefix := history.ShelfPrefix
+	if len(releases) == 1 {
+		prefix += releases[0] + "/"
+	}
+	items, err := s.Store.List(ctx, prefix)
+	s.listing = map[string]depot.ShelfItem{}
+	for _, item := range items {
+		if o, valid := history.ParseObject(item.Name); valid {
+			objects = append(objects, o)
+			s.listing[o.Name] = item
+		}
+	}
+	return objects, operator.DepotFault(err)
+}
+
+// readDocuments reads and verifies objects, without the cache. It skips objects that were just removed, and warns about invalid objects.
+func readDocuments[T history.Document](ctx context.Context, s *Shelf, objects []history.Object) (docs []history.SignedDoc[T], _ error) {
+	opened := map[history.Object]history.SignedDoc[T]{}
+	err := s.download(ctx, objects, func(o history.Object, file teamlist.File) error {
+		doc, err := OpenDocument[T](s.Team.Chain.Identity, o, file)
+		if err == nil {
+			opened[o] = doc
+		}
+		return err
+	})
+	for _, o := range objects {
+		if doc, valid := opened[o]; valid {
+			docs = append(docs, doc)
+		}
+	}
+	return docs, err
+}
+
+func (s *Shelf) noteInvalid(o history.Object, why error) {
+	s.Client.Progress.Notef("fleet: ignoring %s in the depot: %s", o.Name, why)
+}
+
+func namesOfObjects(objects []history.Object) (names []string) {
+	for _, o := range objects {
+		names = append(names, o.Name)
+	}
+	return names
+}
+
+// Header returns the header for a new document.
+func (s *Shelf) Header(kind, release string, number int64) history.Header {
+	return history.Header{Kind: history.KindPrefix + kind, Team: s.Team.Chain.Identity, Release: release, Number: number}
+}
+
+// WriteDocument signs a document, and adds it to a release. "what" describes it to a person who must touch the key.
+func WriteDocument[T history.Document](ctx context.Context, s *Shelf, r *history.Release, doc T, what string) error {
+	text, err := json.Marshal(doc)
+	if err != nil {
+		return err
+	}
+	return s.WriteText(ctx, r, doc.Head(), append(text, '\n'), what)
+}
+
+// WriteText is WriteDocument for a document that is encoded already.
+func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Header, text []byte, what string) error {
+	room, err := s.Room(ctx)
+	if err != nil {
+		return err
+	}
+	own, err := s.OwnKey(r)
+	if err != nil {
+		return err
+	}
+	key := s.Client.Key
+	if touch, _ := key.NeedsTouch(); touch { // OwnKey has reported the error
+		s.Client.Progress.Notef("touch your security key to sign %s", what)
+	}
+	file, err := teamlist.Sign(text, key)
+	if err != nil {
+		return err
+	}
+	o := h.ObjectOf(file, own.Fingerprint)
+	store := s.Store
+	if o.Kind == history.KindVersion || o.Kind == history.KindEntries {
+		store = depot.SealedUnder(store, string(s.Team.Chain.Pin))
+	}
+	if err := store.Put(ctx, room, o.Name, file, time.Time{}); err != nil {
+		return operator.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
+	}
+	r.Objects = append(r.Objects, o)
+	if cache := s.cached[r.Name]; cache != nil && isCacheable(o) {
+		cache[o.Name] = cachedDocument{File: file, Signer: own.Fingerprint}
+	}
+	return nil
+}
+
+// Remove deletes objects from the shelf, in the given sequence.
+func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []history.Object) error {
+	if len(objects) == 0 {
+		return nil
+	}
+	room, err := s.Room(ctx)
+	if err != nil {
+		return err
+	}
+	if err := depot.DeleteMany(ctx, s.Store, room, namesOfObjects(objects)); err != nil {
+		return operator.DepotFault(err)
+	}
+	removed := map[history.Object]bool{}
+	for _, o := range objects {
+		removed[o] = true
+	}
+	r.Objects = slices.DeleteFunc(r.Objects, func(o history.Object) bool { return removed[o] })
+	return nil
+}
+
+// Room returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
+func (s *Shelf) Room(ctx context.Context) (depot.Reservation, error) {
+	room, err := s.Client.Room(ctx, time.Now().Add(history.OrderLife))
+	return room, operator.DepotFault(err)
+}
+
+// OwnKey returns the key that signs for this command, with its rights.
+func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
+	public, err := s.Client.Key.PublicKey()
+	if err != nil && s.Client.DryRun { // a dry run needs no key, and then shows what a full member would do
+		if i := slices.IndexFunc(r.Rights.Keys, func(key teamlist.Key) bool { return r.TrustOf(key.Fingerprint) == history.Full }); i >= 0 {
+			s.noKeyWarning.Do(func() {
+				s.Client.Progress.Notef("fleet: warning: the real command needs a key: %s", fault.Of(err).Msg)
+			})
+			return r.Rights.Keys[i], nil
+		}
+	}
+	if err != nil {
+		return teamlist.Key{}, err
+	}
+	fingerprint := ssh.FingerprintSHA256(public)
+	key, counts := teamlist.FindKey(r.Rights.Keys, fingerprint)
+	if !counts {
+		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign for a release", fingerprint).
+			WithSteps(
+				remedy.Fix("name another key with --sign-key"),
+				operator.PullStep,
+			)
+	}
+	return key, nil
+}
+
+// RequireFull returns an error unless the command's key has all rights.
+func (s *Shelf) RequireFull(r *history.Release, what string) error {
+	key, err := s.OwnKey(r)
+	if err == nil && key.Kind() != wire.SignerFull {
+		return fault.New(fault.Refused, wire.CodeForbidden, "%s needs the key of a full member, and the key of %s is limited", what, key.Comment)
+	}
+	return err
+}
+
+// CheckMaySeal returns an error if somebody who has left could open what seal returns.
+func (s *Shelf) CheckMaySeal(ctx context.Context) error {
+	return s.Client.Plane.Lists().CheckLatestOfTeam(ctx, s.Client.Client, s.Client.Depot)
+}
+
+// Seal encrypts a value for the team's key, and for the members' computers that lack that key.
+func Seal[T history.Body | map[string]Entry](s *Shelf, value T) ([]byte, error) {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+	return depot.Seal(append([]string{s.Team.Chain.Key}, s.Team.Chain.Unsealed...), text)
+}
+
+func unseal[T history.Body | map[string]Entry](s *Shelf, sealed []byte) (value T, err error) {
+	text, err := s.Client.Depot.Key.Open(sealed)
+	if errors.Is(err, depot.ErrNotReader) {
+		return value, s.noKeyError()
+	}
+	if err != nil || json.Unmarshal(text, &value) != nil {
+		return value, errors.New("the sealed part of the release is damaged")
+	}
+	return value, nil
+}
+
+// isReader reports whether this is a member's computer.
+func (s *Shelf) isReader() bool {
+	return slices.Contains(s.Team.Readers(), s.Client.Depot.Key.Reader())
+}
+
+// hasNoKeys reports whether nothing that seal returns is meant for this computer.
+func (s *Shelf) hasNoKeys() bool {
+	teamKeys, err := s.Client.Dirs.TeamKeys(s.Team)
+	return err == nil && len(teamKeys) == 0 && !s.isReader()
+}
+
+func (s *Shelf) noKeyError() error {
+	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, view.PullHint))
+	if !s.isReader() {
+		steps = append(steps, remedy.Look("a job never gets that key; it sees the machines' versions with", "release", "ls"))
+	}
+	return fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey).WithSteps(steps...)
+}
+
+// ScopeOf returns VersionDoc.Scope.
+func (s *Shelf) ScopeOf(r *history.Release, machines history.Selection) []byte {
+	text, _ := json.Marshal(machines) // cannot fail
+	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.Team.Chain.Identity, r.Name), text)
+}
+
+// SealOwnFiles returns VersionDoc.OwnFiles. For a job with an invitation, the depot key is that of the invitation.
+func (s *Shelf) SealOwnFiles(files *depot.KeptFiles) ([]byte, error) {
+	text, err := json.Marshal(files)
+	if err != nil {
+		return nil, err
+	}
+	return depot.Seal([]string{s.Client.Depot.Key.Reader()}, text)
+}
+
+// ReadableFiles returns the files of a version, or nil if this command cannot read them.
+func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) (files *depot.KeptFiles) {
+	if v.Content != nil {
+		return v.Content.Files
+	}
+	uploader := r.Revision(v.Files)
+	if uploader == nil {
+		return nil
+	}
+	text, err := s.Client.Depot.Key.Open(uploader.OwnFiles)
+	if err != nil || json.Unmarshal(text, &files) != nil {
+		return nil
+	}
+	return files
+}
