@@ -35,6 +35,8 @@ import (
 const (
 	// outputAfterExit is how long a script's background processes may keep its output open.
 	outputAfterExit = time.Second
+	// scriptPause is longer than the gaps within an upload, which must not be cut off.
+	scriptPause = 10 * time.Second
 	// mintWithin is short, because the client runs `agentd login` after a failure.
 	mintWithin = 2 * time.Second
 	// exitGatewayFailed differs from the exit code of a program that has no gateway, which is 1.
@@ -151,7 +153,7 @@ func (s *server) serveSession(request ssh.NewChannel, env []string) {
 		r.Reply(starts, nil)
 		if starts {
 			started = true
-			running.Go(func() { runCommand(ctx, scriptChannel{channel, s}, payload.Command, env) })
+			running.Go(func() { runCommand(ctx, &scriptChannel{Channel: channel, server: s}, payload.Command, env) })
 		}
 		if r.Type == "signal" {
 			terminate()
@@ -160,17 +162,19 @@ func (s *server) serveSession(request ssh.NewChannel, env []string) {
 	running.Wait() // as with sshd, a lost connection only closes the command's input and output
 }
 
-// scriptChannel is the channel of a shell. Clients keep their shell between scripts, so any input can be new work.
+// scriptChannel is the channel of a shell. Clients keep their shell between scripts, so input after a pause is new work.
 type scriptChannel struct {
 	ssh.Channel
-	server *server
+	server    *server
+	lastInput time.Time
 }
 
-func (c scriptChannel) Read(p []byte) (int, error) {
+func (c *scriptChannel) Read(p []byte) (int, error) {
 	n, err := c.Channel.Read(p)
-	if n > 0 && !c.server.admits() {
+	if n > 0 && time.Since(c.lastInput) > scriptPause && !c.server.admits() {
 		return 0, errSudoEnded
 	}
+	c.lastInput = time.Now()
 	return n, err
 }
 

@@ -29,7 +29,7 @@ import (
 //  2. StartGateway makes that shell run the gateway, an SSH server on its standard input and output (package agentd/meeting).
 //     All further shells and streams are channels of the inner connection. The shell lives on, and so does its install lock.
 //
-// After BecomeRoot, nothing runs in the person's account. The password is sent only after sudo's prompt, and only once,
+// After BecomeRoot, no script runs in the person's account. The password is sent only after sudo's prompt, and only once,
 // so it reaches neither the shell nor sudo's I/O log.
 
 // sudoWithin leaves time to approve a second factor on a phone.
@@ -53,9 +53,11 @@ const writableScript = `d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then
 
 // sudoCommand starts sudo with the prompt $2, and kills it at its prompt number $1, which fleet will not answer. Every gentler
 // end counts as a failed login for pam_faillock, and sudo -n mails root an alarm. The host does the killing, because
-// not every SSH server delivers signals. IFS ends the prompt's line. The command follows the rules of the constant "command".
-const sudoCommand = `sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1; "$@" 2>&1 >&3 3>&- | { read -r pid; while IFS= read -r l || [ -n "$l" ]; do ` +
-	`case $l in *"$m"*) n=$((n-1)); [ $n = 0 ] && kill -9 "$pid";; esac; printf "%%s\n" "$l"; done; } >&2 3>&-' sh %d %s ` +
+// not every SSH server delivers signals. IFS ends the prompt's line. Only sudo keeps the input and the output, because the
+// person's other processes could open them through /proc. The command follows the rules of the constant "command".
+const sudoCommand = `sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1 4<&0 </dev/null >&2; "$@" <&4 2>&1 >&3 3>&- 4<&- | ` +
+	`{ exec 3>&- 4<&-; read -r pid; while IFS= read -r l || [ -n "$l" ]; do ` +
+	`case $l in *"$m"*) n=$((n-1)); [ $n = 0 ] && kill -9 "$pid";; esac; printf "%%s\n" "$l"; done; } & exec 3>&- 4<&-; wait' sh %d %s ` +
 	`env LC_ALL=C sh -c 'echo $$ >&2; exec sudo -S -p "$0$IFS" -H -u root -- "$@"' %[2]s /bin/`
 
 // ThroughSudo reports whether BecomeRoot has succeeded.

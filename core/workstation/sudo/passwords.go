@@ -2,6 +2,7 @@ package sudo
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"path/filepath"
@@ -13,7 +14,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// groupsFile is in the state directory. It maps each login that does not have the usual password to its group.
+// groupsFile is in the state directory. It maps the id of each host that does not have the usual password to its group.
 const groupsFile = "sudo-groups.json"
 
 // group is a random name for the logins that share a password. The usual password has the empty name.
@@ -30,6 +31,9 @@ type password struct {
 func (r Request) try(text []byte) error {
 	return r.Try(&wire.SudoPassword{Text: slices.Clone(text), HostKey: r.Host.Key})
 }
+
+// id has the key too, because hosts behind different jump hosts can have the same address.
+func (h Host) id() string { return h.Login + " " + h.Key }
 
 func isWrong(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
 
@@ -56,13 +60,15 @@ func (k *Keeper) send(ctx context.Context, r Request) error {
 // sendFirst asks for the password of a group, and tries it at one host.
 func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err error) {
 	if p.untried == nil {
-		if p.untried, err = k.askPassword(ctx, r.Host, ""); err != nil {
+		if p.untried, err = k.askPassword(ctx, r.Host, "", nil); err != nil {
 			return err
 		}
 	}
 	err = r.try(p.untried)
 	if isWrong(err) {
 		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent, because %s has refused it", r.Host.Login)
+		// If it was only a typing error, the groups merge again below.
+		return cmp.Or(k.setGroup(ctx, r.Host, group(rand.Text())), err)
 	}
 	if err != nil {
 		return err
@@ -74,9 +80,9 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	}
 	// The person has given both groups the same password again. The smaller name stays, so the usual group always does.
 	return k.changeGroups(ctx, func(groups map[string]group) {
-		for login, g := range groups {
+		for id, g := range groups {
 			if g == max(same.group, p.group) {
-				groups[login] = min(same.group, p.group)
+				groups[id] = min(same.group, p.group)
 			}
 		}
 	})
@@ -89,11 +95,13 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	if err := k.setGroup(ctx, r.Host, own.group); err != nil {
 		return err
 	}
-	text := k.typedTwice
-	if text == nil || bytes.Equal(text, refused.text) {
-		if text, err = k.askPassword(ctx, r.Host, " (it differs from that of the other hosts)"); err != nil {
-			return err
-		}
+	remark := "it differs from that of the other hosts"
+	if k.lastOther != nil {
+		remark = "it differs too; Enter sends that of " + printable.Line(k.lastOtherLogin)
+	}
+	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastOther)
+	if err != nil {
+		return err
 	}
 	if bytes.Equal(text, refused.text) { // an askpass program can have only one answer
 		return refusal
@@ -101,8 +109,9 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	if err := r.try(text); err != nil {
 		return err
 	}
+	k.lastOther = text
+	k.lastOtherLogin = r.Host.Login
 	if same := k.accepted(text); same != nil {
-		k.typedTwice = text
 		return k.setGroup(ctx, r.Host, same.group)
 	}
 	own.text = text
@@ -110,12 +119,16 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	return nil
 }
 
-func (k *Keeper) askPassword(ctx context.Context, host Host, remark string) (text []byte, _ error) {
+// askPassword returns "preset" for an empty line.
+func (k *Keeper) askPassword(ctx context.Context, host Host, remark string, preset []byte) (text []byte, _ error) {
 	if IsQuiet(ctx) {
 		return nil, ErrNobody
 	}
 	if k.failure == nil {
 		text, k.failure = k.Person.Password(ctx, "sudo password of "+printable.Line(host.Login)+remark+": ")
+	}
+	if text != nil && len(text) == 0 {
+		text = preset
 	}
 	if k.failure == nil && len(text) == 0 {
 		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have given no sudo password")
@@ -148,7 +161,7 @@ func (k *Keeper) passwordOf(host Host) (*password, error) {
 	if k.passwords == nil {
 		k.passwords = map[group]*password{}
 	}
-	g := groups[host.Login]
+	g := groups[host.id()]
 	if k.passwords[g] == nil {
 		k.passwords[g] = &password{group: g}
 	}
@@ -156,7 +169,7 @@ func (k *Keeper) passwordOf(host Host) (*password, error) {
 }
 
 func (k *Keeper) setGroup(ctx context.Context, host Host, g group) error {
-	return k.changeGroups(ctx, func(groups map[string]group) { groups[host.Login] = g })
+	return k.changeGroups(ctx, func(groups map[string]group) { groups[host.id()] = g })
 }
 
 // changeGroups also works after Ctrl-C, so that the next command does not repeat a refused password.

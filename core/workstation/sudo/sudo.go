@@ -42,6 +42,7 @@ type Host struct {
 // Person answers questions. Both methods return ErrNobody if nobody can be asked.
 type Person interface {
 	Confirm(ctx context.Context, question string) (bool, error)
+	// Password returns nil if the person has cancelled, and an empty slice for an empty line.
 	Password(ctx context.Context, prompt string) ([]byte, error)
 }
 
@@ -58,9 +59,10 @@ type Keeper struct {
 	mu        sync.Mutex    // held during a question, and while an unproven password is tried
 	answers   map[Host]bool // of this command
 	passwords map[group]*password
-	// typedTwice is a second password that two hosts have needed. Further hosts that refuse the first one get it without a question.
-	typedTwice []byte
-	failure    error // why the person is asked no more
+	// lastOther is the password of the last host that has needed another one.
+	lastOther      []byte
+	lastOtherLogin string
+	failure        error // why the person is asked no more
 }
 
 // Request is one host's wish for the password.

@@ -1,6 +1,7 @@
 package sudo
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strconv"
@@ -81,7 +82,7 @@ func answerAll(ctx context.Context, k *Keeper, hosts []Host, wrong bool) int {
 	return int(sent.Load())
 }
 
-// typist knows the password of each host: one letter, at the index that is the host's login.
+// typist knows the password of each host: one letter, at the index that is the host's login. A space is Enter.
 type typist struct {
 	fakePerson
 	types string
@@ -89,7 +90,8 @@ type typist struct {
 
 func (p *typist) Password(_ context.Context, prompt string) ([]byte, error) {
 	p.prompts++
-	return []byte{p.types[prompt[len("sudo password of ")]-'0']}, nil
+	letter := p.types[prompt[len("sudo password of ")]-'0']
+	return bytes.TrimSuffix([]byte{letter}, []byte(" ")), nil
 }
 
 func TestHostsWithOtherPasswords(t *testing.T) {
@@ -101,10 +103,12 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 	}
 	for name, commands := range map[string][]command{
 		"one differs":             {{"aab", "aab", 2, "001", 0}, {"aab", "aab", 2, "000", 0}},
-		"the first differs":       {{"abbbb", "abbbb", 3, "01111", 0}, {"abbbb", "abbbb", 2, "00000", 0}},
-		"a third password":        {{"abbc", "abbc", 3, "0112", 1}, {"abbc", "abbc", 3, "0000", 0}},
+		"the first differs":       {{"abbbb", "ab   ", 5, "01111", 0}, {"abbbb", "abbbb", 2, "00000", 0}},
+		"a third password":        {{"abbc", "abbc", 4, "0111", 0}, {"abbc", "abbc", 3, "0000", 0}},
 		"a typing error":          {{"aba", "axa", 2, "020", 1}, {"aba", "aba", 2, "000", 0}},
 		"askpass with one answer": {{"ab", "aa", 2, "01", 1}},
+		"the first refuses":       {{"baa", "aaa", 1, "100", 3}, {"baa", "aaa", 2, "100", 1}, {"baa", "baa", 2, "000", 0}},
+		"the first is mistyped":   {{"aa", "xa", 1, "10", 2}, {"aa", "aa", 2, "00", 0}, {"aa", "aa", 1, "00", 0}},
 		"equal again":             {{"ab", "ab", 2, "01", 0}, {"cc", "cc", 2, "00", 0}, {"cc", "cc", 1, "00", 0}},
 	} {
 		env := map[string]string{"HOME": t.TempDir()}
