@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"os"
+	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -16,6 +17,10 @@ import (
 // recordFor returns the activity record, and a context with the person who runs this command. These commands write the
 // record themselves, because they also work while the agent does not run.
 func recordFor(ctx context.Context, c *command.Call, d place.Dirs) (context.Context, *activity.Record) {
+	var dir syscall.Stat_t
+	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {
+		return ctx, nil // the agent could not write a file that root has created
+	}
 	by := actorOf(c)
 	switch {
 	case by.Name == "":

@@ -27,13 +27,15 @@ func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) 
 	return err
 }
 
+const execMount = `d=/var/lib/fleet-agent; mkdir -p $d && echo "$d $d none bind,exec,nosuid 0 0" >>/etc/fstab && mount $d`
+
 const ownAccountHint = "use --scope user, without --sudo, for an agent in your own account"
 
 // checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
 func checkSystemDisk(f *hostshell.Facts) error {
 	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
 	if !f.ReadOnly {
-		hint += ", as with this line in /etc/fstab: /var/lib/fleet-agent /var/lib/fleet-agent none bind,exec,nosuid 0 0"
+		hint += ", as root with:\n" + execMount
 	}
 	hint += "\nor " + ownAccountHint
 	switch {

@@ -86,9 +86,12 @@ func (s passwordServers) typingErrorCountsOnce() {
 
 func (s passwordServers) reinstallHintKeepsMachine() {
 	mo := s.withAskpass(sudoPassword)
-	s.sh(s.db, "root", "systemctl stop fleet-agent@root; mv /var/lib/fleet-agent /var/tmp/")
+	s.sh(s.db, "root", "systemctl stop fleet-agent@root; mv /var/lib/fleet-agent /var/tmp/; mount --bind --make-private /var/lib /var/lib; mount -o remount,bind,noexec /var/lib")
 	said := mo.fails(255, "no agent is installed", "exec", "db1", "--", "true")
-	mo.inShell().must("sh", "-c", regexp.MustCompile(`fleet install .*`).FindString(said.err))
+	install := regexp.MustCompile(`fleet install .*`).FindString(said.err)
+	noexec := mo.inShell().run("sh", "-c", install)
+	s.sh(s.db, "root", regexp.MustCompile(`d=/var/lib.*`).FindString(noexec.err))
+	mo.inShell().must("sh", "-c", install)
 	s.hasMachines(2)
 	mo.shows("db1: root", "exec", "-l", "group.db", "--", "id", "-un")
 	s.shows("did you mean group.db?", "ls", "-l", "db")
@@ -96,6 +99,7 @@ func (s passwordServers) reinstallHintKeepsMachine() {
 
 func (s passwordServers) otherPasswordIsRemembered() {
 	s.sh(s.db, "root", "echo mo:other | chpasswd")
+	s.sys("find", s.dir, "-name", "sudo-groups.json", "-delete") // the typing error has given web1 a group of its own
 	mo := s.withAskpass(sudoPassword)
 	s.saveScript("askpass", fmt.Sprintf("#!/bin/sh\necho \"$1\" >>%s/prompts\ncase $1 in *%s*) echo other;; *) echo \"$ANSWER\";; esac\n", s.dir, s.db.Addr()))
 	for range 2 {

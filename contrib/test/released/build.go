@@ -60,7 +60,7 @@ func (r Release) build(ctx context.Context, root string) (string, error) {
 		// These flags only make agentd smaller, and would compile most packages again. Benchmarks measure the latest release.
 		variables = []string{"SMALL="}
 	}
-	built := filepath.Join(cache, "fleet-tests", "released", r.Name())
+	built := filepath.Join(cache, "fleet-tests", "released", r.Name()+"-"+runtime.Version()+"-"+runtime.GOARCH)
 	return built, fillOnce(built, []byte(runtime.Version()), func() error {
 		return r.runScript(ctx, buildScript, root, built, variables...)
 	})
@@ -89,6 +89,7 @@ func fillOnce(dir string, stamp []byte, fill func() error) error {
 	if have, err := os.ReadFile(done); err == nil && bytes.Equal(have, stamp) {
 		return nil
 	}
+	os.Remove(done) // an interrupted call must not leave the earlier stamp
 	if err := fill(); err != nil {
 		return err
 	}

@@ -187,6 +187,10 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: got %q, %v", args, got, err)
 		}
+		staysRefused := want == "refused" && !strings.Contains(args, "-F")
+		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{ConfigFile: "ssh.cfg"}); (err != nil) != staysRefused {
+			t.Errorf("%s with -F: %v", args, err)
+		}
 		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{Jump: "gate"}); err != nil {
 			t.Errorf("%s with -J: %v", args, err)
 		}
@@ -196,7 +200,7 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 func FuzzRouteOfInventory(f *testing.F) {
 	f.Add(`-o ProxyCommand="ssh -p 2222 -W %h:%p -q ops@gate"`)
 	f.Fuzz(func(t *testing.T, line string) {
-		if route, err := routeOf(line); err == nil && (strings.ContainsAny(route.jump, " $`;") || strings.HasPrefix(route.jump, "-")) {
+		if route, err := routeOf(line, false); err == nil && (strings.ContainsAny(route.jump, " $`;") || strings.HasPrefix(route.jump, "-")) {
 			t.Errorf("the jump host is %q", route.jump)
 		}
 	})

@@ -187,16 +187,16 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 		line.WriteString(args + " ")
 		unreadable = cmp.Or(unreadable, err)
 	}
-	route, err := routeOf(line.String())
+	route, err := routeOf(line.String(), typed.ConfigFile != "")
 	err = cmp.Or(unreadable, err)
 	isProxy := func(option string) bool { return strings.HasPrefix(strings.ToLower(option), "proxy") }
 	typesProxy := typed.Jump != "" || typed.Transport != "" || slices.ContainsFunc(typed.Options, isProxy)
 	switch {
-	case typesProxy, err != nil && typed.ConfigFile != "":
+	case typesProxy:
 		route.jump = ""
 		route.hasOthers = route.hasOthers || err != nil
 	case err != nil:
-		return route, fmt.Errorf("cannot tell the route, because %w; give the route with -J JUMPHOST, or in an SSH configuration with -F FILE", err)
+		return route, fmt.Errorf("cannot tell the route, because %w; give fleet the same route with -J, -o ProxyCommand or -F", err)
 	}
 	return route, nil
 }

@@ -73,8 +73,11 @@ func (a sshArguments) take(key string) string {
 }
 
 // checkRest returns an error if an option that nobody has taken can change the route.
-func (a sshArguments) checkRest() error {
-	for _, key := range []string{"-F", "hostname", "proxycommand"} {
+func (a sshArguments) checkRest(hasOwnConfig bool) error {
+	if hasOwnConfig { // it replaces the file that the inventory names
+		a.take("-F")
+	}
+	for _, key := range []string{"hostname", "proxycommand", "-F"} {
 		if value := a.options[key]; !slices.Contains([]string{"", "none", "/dev/null"}, value) {
 			return fmt.Errorf("its ssh arguments use %s", key)
 		}
@@ -91,7 +94,7 @@ type inventoryRoute struct {
 var jumpHosts = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(,?[\w\[][\w.@:/\[\]-]*)*$`) })
 
 // routeOf reads ssh arguments. Its errors do not quote them, because a ProxyCommand can contain a password.
-func routeOf(line string) (route inventoryRoute, err error) {
+func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
 	words, complete := command.SplitWords(line)
 	args := parseSSHArguments(words)
 	if !complete || len(args.operands) > 0 {
@@ -101,13 +104,13 @@ func routeOf(line string) (route inventoryRoute, err error) {
 	route.port = args.take("port")
 	route.jump = args.take("proxyjump")
 	if route.jump == "" {
-		route.jump, route.hasOthers, err = jumpOfProxyCommand(args.take("proxycommand"))
+		route.jump, route.hasOthers, err = jumpOfProxyCommand(args.take("proxycommand"), hasOwnConfig)
 	}
 	if err == nil && !jumpHosts().MatchString(route.jump) {
 		err = errors.New("its jump host is not of the form [USER@]HOST[:PORT]")
 	}
 	route.hasOthers = route.hasOthers || len(args.options) > 0
-	return route, cmp.Or(err, args.checkRest())
+	return route, cmp.Or(err, args.checkRest(hasOwnConfig))
 }
 
 var netcat = sync.OnceValue(func() *regexp.Regexp {
@@ -115,7 +118,7 @@ var netcat = sync.OnceValue(func() *regexp.Regexp {
 })
 
 // jumpOfProxyCommand translates "ssh -W %h:%p HOST" and "ssh HOST nc %h %p".
-func jumpOfProxyCommand(line string) (jump string, hasOthers bool, _ error) {
+func jumpOfProxyCommand(line string, hasOwnConfig bool) (jump string, hasOthers bool, _ error) {
 	if line == "" || line == "none" {
 		return line, false, nil
 	}
@@ -141,5 +144,5 @@ func jumpOfProxyCommand(line string) (jump string, hasOthers bool, _ error) {
 		jump = earlier + "," + jump
 	}
 	args.take("-q")
-	return jump, len(args.options) > 0, args.checkRest()
+	return jump, len(args.options) > 0, args.checkRest(hasOwnConfig)
 }

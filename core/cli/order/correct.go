@@ -20,19 +20,32 @@ func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fa
 		return
 	}
 	id := command.TypedFlag{Name: "id", Value: wire.NextCorrection(batch), Valued: true}
-	if line := selection.LineFor(c, left, id); line != "" {
-		c.Notef("if you change a script: %s", line)
-	}
-}
-
-// adviseCorrection is for a command that does not know the paths of the scripts.
-func adviseCorrection(c *command.Call, report *fanout.Report, b *wire.Batch) {
-	left := machinesLeft(c, report)
-	if len(left) == 0 || b == nil || b.About == nil || b.About.Kind != wire.KindRun {
+	line := selection.LineFor(c, left, id)
+	if line == "" {
+		adviseCorrection(c, report, batch)
 		return
 	}
-	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrection(b.ID))
-	c.Notef("if you change a script, add the scripts and the pacing to: %s", start)
+	c.Notef("if you change a script: %s%s", cancelFirst(report, batch), line)
+	fanout.NoteHiddenVariables(c)
+}
+
+// adviseCorrection is for a command that does not know the command line of the batch.
+func adviseCorrection(c *command.Call, report *fanout.Report, batch string) {
+	left := machinesLeft(c, report)
+	if len(left) == 0 {
+		return
+	}
+	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
+	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrection(id))
+	c.Notef("if you change the command or a script, add all its other flags and arguments to: %s%s", cancelFirst(report, batch), start)
+}
+
+// cancelFirst keeps the old script from the machines that still wait.
+func cancelFirst(report *fanout.Report, batch string) string {
+	if len(report.Left().Waiting) == 0 {
+		return ""
+	}
+	return command.Quote("fleet", "order", "cancel", batch) + " && "
 }
 
 // machinesLeft returns nil unless a machine has failed, and a person reads the output.
@@ -41,5 +54,10 @@ func machinesLeft(c *command.Call, report *fanout.Report) []string {
 	if len(left.Failed) == 0 || c.WantsJSON() || c.Context().Err() != nil {
 		return nil
 	}
-	return slices.Concat(left.Failed, left.NotBegun)
+	labels := slices.Concat(left.Failed, left.NotBegun)
+	for _, withReason := range left.Waiting {
+		label, _, _ := strings.Cut(withReason, " ")
+		labels = append(labels, label)
+	}
+	return labels
 }

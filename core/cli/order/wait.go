@@ -61,7 +61,9 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
 	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, AsBatch: opts.asBatch, Limit: opts.timeout}
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
-		adviseCorrection(c, report, found.Batch)
+		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
+			adviseCorrection(c, report, found.Name)
+		}
 		return err
 	}
 	if missing := found.Batch.Size - len(members); missing > 0 {

@@ -22,7 +22,7 @@ func backupCommand() *command.Command {
 key. fleet team recover then needs only your private key file and the depot's pin. That file opens
 the team's output, releases and secrets, so give it a passphrase. The server cannot read them.
 
-Every command keeps this backup current, and removes it when the team has a second administrator.
+Every command keeps this backup current, and removes it once a second administrator has logged in.
 This command stores it again, also after --off, and prints the command that recovers the team.
 
 It needs an Ed25519 or RSA key of which you have the file. With any other key, add a second

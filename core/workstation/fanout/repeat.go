@@ -38,6 +38,11 @@ func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 		return
 	}
 	c.Notef("to repeat it for them: %s", line)
+	NoteHiddenVariables(c)
+}
+
+// NoteHiddenVariables follows a line of LineFor.
+func NoteHiddenVariables(c *command.Call) {
 	if slices.ContainsFunc(c.Typed(), command.TypedFlag.SetsVariable) {
 		c.Notef("replace each … in --env with its value first")
 	}

@@ -95,6 +95,10 @@ func SoleAdminAdvice(v *teamdir.View, fingerprint string) string {
 		return ""
 	}
 	if err := CheckKeyBackup(v, fingerprint); err != nil {
+		isInvitedAdmin := func(p teamdir.Person) bool { return p.Admin && p.Name != v.SignerName(fingerprint) }
+		if slices.ContainsFunc(v.People, isInvitedAdmin) {
+			return fault.Of(err).Msg + "; until the other administrator has logged in, only you have the team's key"
+		}
 		return fault.Of(err).Msg + "; " + SecondAdmin().Sentence()
 	}
 	return ""
