@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -58,8 +59,8 @@ copies symbolic links as links. It reports FIFOs, sockets and devices and leaves
 file appears whole or not at all, except with --in-place. Of a log that grows, fleet copies
 what was there at the start.
 
-If the connection is lost, fleet connects again and continues. If you interrupt the copy of
-a large file, the same command continues it later.`,
+If the connection is lost, fleet connects again and continues. After an interruption or a
+failure, the same command finishes the copy in the same place, and skips what has arrived.`,
 		Min: 2, Max: -1,
 		Flags: command.JSONFlags(true).With(
 			opts.workspace.Flag(),
@@ -92,14 +93,17 @@ func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions
 		return err
 	}
 	plan := &copyPlan{via: via, opts: opts, sources: sources, dst: dst}
+	if opts.recursive || len(sources) > 1 {
+		plan.marks.open(factory.Of(c))
+	}
 	if selection == nil {
-		return plan.toNamedDestination(ctx, c)
+		return plan.marks.finish(plan.toNamedDestination(ctx, c))
 	}
 	machines, err := selection.Machines(ctx, c, via.Find)
 	if err != nil {
 		return err
 	}
-	return selection.Each(ctx, c, machines, plan.toSelectedMachine, nil)
+	return plan.marks.finish(selection.Each(ctx, c, machines, plan.toSelectedMachine, nil))
 }
 
 // copyPlan is a checked command line of fleet cp.
@@ -108,6 +112,7 @@ type copyPlan struct {
 	opts    cpOptions
 	sources []copyPlace
 	dst     copyPlace
+	marks   copyMarks
 }
 
 // toNamedDestination copies the sources to the one place that DST names.
@@ -262,7 +267,11 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	t := newTransfer(cp.call, src, dst, cp.opts.recursive)
 	t.inPlace = cp.opts.inPlace
 	t.hidesProblems = cp.returnsProblem
+	cp.marks.apply(t)
 	result, err := t.run(ctx)
+	if err == nil && result.Directories == 0 && t.dst.placement == wire.TreeNamed {
+		t.mark.remove() // a later directory at DST is not from this copy
+	}
 	err = explainPattern(err, src, dst)
 	if f := fault.Of(err); f != nil {
 		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -38,6 +39,8 @@ type transfer struct {
 	recursive bool
 	inPlace   bool
 	display   *copyProgress
+	mark      copyMark
+	resumes   bool // an earlier command has left this copy unfinished
 	// hidesProblems says that the caller reports the problems.
 	hidesProblems bool
 
@@ -145,11 +148,16 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 	defer source.Close()
 	t.display.total(source.Size())
 	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Trouble: t.addProblem, Progress: t.setProgress}
-	outcome, err := upload.Run(ctx, t.dst.agent.Client)
-	if outcome.As != "" {
-		t.dst.placement = outcome.As
+	upload.Accepted = func(a agentclient.TreeAnswer) { t.begin(a.As) }
+	return upload.Run(ctx, t.dst.agent.Client)
+}
+
+// begin records where the copy goes, for later attempts and commands. It must precede the first write.
+func (t *transfer) begin(placement string) {
+	t.dst.placement = placement
+	if err := t.mark.write(placement); err != nil {
+		cmdflags.Verbosef(t.call, "a repeated command will not continue this copy: %v", err)
 	}
-	return outcome, err
 }
 
 // download tries once to copy from a machine to this computer.
@@ -159,8 +167,8 @@ func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOu
 		return agentclient.CopyOutcome{}, err
 	}
 	defer destination.Close()
-	t.dst.placement = destination.As()
 	download := agentclient.Copy{Request: t.sendRequest(again), Destination: destination, InPlace: t.inPlace, Trouble: t.addProblem, Progress: t.setProgress}
+	download.Accepted = func(agentclient.TreeAnswer) { t.begin(destination.As()) }
 	return download.Run(ctx, t.src.agent.Client)
 }
 
@@ -198,18 +206,20 @@ func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Co
 		}
 		receive := t.receiveRequest(again)
 		receive.Sum = sender.Sum
+		receive.Resume = sender.Resumes
 		to, receiver, err := t.dst.agent.Tree(ctx, receive)
 		if err != nil {
 			from.Close()
 			return nil, nil, err
 		}
-		t.dst.placement = receiver.As
-		if receiver.Sum == sender.Sum {
+		t.begin(receiver.As)
+		if receiver.Sum == sender.Sum && receiver.Resumes == sender.Resumes {
 			return from, to, nil
 		}
 		from.Close()
 		to.Close()
-		sum = "" // the receiver does not support XXH64; try again with SHA-256
+		sum = receiver.Sum // the receiver is older; try again with what it supports
+		t.resumes = false
 	}
 }
 
@@ -249,6 +259,7 @@ func (t *transfer) request(end copyEnd, op string, again bool) wire.TreeRequest 
 		From:      t.src.id,
 		Recursive: t.recursive,
 		Again:     again,
+		Resume:    t.resumes,
 	}
 }
 

@@ -20,6 +20,8 @@ type Copy struct {
 	Destination *tree.Destination
 	// InPlace makes this computer write into the existing files of Destination.
 	InPlace bool
+	// Accepted, unless it is nil, gets the agent's answer before anything is written.
+	Accepted func(TreeAnswer)
 	// Trouble is called for each file or directory that is not copied. Progress is called with the number of
 	// files and bytes written so far. Both functions must be safe for concurrent use.
 	Trouble  func(tree.Problem)
@@ -46,6 +48,9 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		return o, err
 	}
 	o.As, o.Begun = a.As, true
+	if c.Accepted != nil {
+		c.Accepted(a)
+	}
 	sum := tree.Sum(a.Sum == wire.TreeSumXXH64)
 	addLanes := func(add func(net.Conn) error) func() {
 		return func() {
@@ -56,13 +61,13 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	}
 	if c.Source != nil {
 		var s *tree.Sender
-		s = tree.NewSender(ctx, conn, c.Source, tree.SendOptions{Sum: sum, Again: req.Again, Trouble: c.Trouble, Progress: c.Progress,
+		s = tree.NewSender(ctx, conn, c.Source, tree.SendOptions{Sum: sum, Again: req.Again, Resume: a.Resumes, Trouble: c.Trouble, Progress: c.Progress,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 	var r *tree.Receiver
-	r = tree.NewReceiver(ctx, conn, c.Destination, tree.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again,
+	r = tree.NewReceiver(ctx, conn, c.Destination, tree.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again, Resume: a.Resumes,
 		InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
 		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()

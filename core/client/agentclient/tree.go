@@ -13,8 +13,9 @@ import (
 
 // TreeAnswer is the agent's answer to a wire.TreeRequest.
 type TreeAnswer struct {
-	As  string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
-	Sum string // the agent's checksum algorithm, as in wire.TreeRequest
+	As      string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
+	Sum     string // the agent's checksum algorithm, as in wire.TreeRequest
+	Resumes bool   // the request has asked to resume, and the agent supports that
 }
 
 // Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
@@ -34,6 +35,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 		socket.WidenBuffer(r.Conn)
 	}
 	a.As, a.Sum = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
+	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
 	return conn, a, nil
 }
 

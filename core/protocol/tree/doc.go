@@ -28,7 +28,8 @@
 //     temporary file is kept unless the disk is full. The next attempt hashes that file's blocks, and the
 //     sender skips the blocks that already match. It therefore does not matter how the last attempt ended.
 //     The next attempt also skips finished files that have the same size and the same modification time in
-//     nanoseconds, unless they are older than the receiving process.
+//     nanoseconds, unless they are older than the receiving process. A later command skips them by their hashes
+//     (see resume.go).
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
 //   - The sender skips and reports a file that changes while it is being read. Of a file that only grows, it sends

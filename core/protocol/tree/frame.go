@@ -35,6 +35,8 @@ const (
 	Hole    Type = 'Z' // u32 file, u64 block, u64 count: the blocks contain only zeros
 	End     Type = 'E' // u32 file: all its blocks were sent
 	Drop    Type = 'A' // u32 file: it will not be copied
+	Query   Type = 'W' // u32 parent, i64 time, u64 size, name: requests the hash of an existing file (see resume.go)
+	Same    Type = 'S' // u8 1 if the file was announced, and then as Query: the existing file is correct
 	Over    Type = 'T' // the whole copy was sent
 )
 
@@ -42,6 +44,7 @@ const (
 const (
 	Go   Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
 	Have Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
+	Hash Type = 'w' // the SHA-256 of a file, or nothing; answers Query
 	Ack  Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
 	Done Type = 'd' // JSON Result; the last frame
 )

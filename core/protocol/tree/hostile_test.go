@@ -257,6 +257,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 		"odd verdict":        appendGo(nil, 1, 9, 0),
 		"unasked hashes":     appendHave(appendGo(nil, 1, Send, 4), 1, 1, make([]byte, hashLen)),
 		"hashes of nothing":  appendHave(nil, 9, 0, make([]byte, hashLen)),
+		"unasked file hash":  appendRaw(nil, Hash, nil),
 		"half a hash":        appendHave(nil, 1, 0, make([]byte, 7)),
 		"no result":          appendRaw(nil, Done, []byte("[")),
 		"a sender's frame":   dirFrame{id: 1}.append(nil),

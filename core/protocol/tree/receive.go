@@ -31,6 +31,8 @@ type ReceiveOptions struct {
 	// Again is true when resuming an interrupted copy. A large file is then skipped if it already exists with
 	// the same size and modification time.
 	Again bool
+	// Resume is true if an earlier command has left this copy unfinished. Files are then skipped only by their hashes.
+	Resume bool
 	// InPlace writes into existing files instead of replacing them.
 	InPlace bool
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
@@ -55,6 +57,7 @@ type Receiver struct {
 	batch   []smallJob      // small files that have not been given to a writer yet
 	work    chan []smallJob // small files for the writers
 	blocks  chan blockJob   // blocks from the main lane, for the writers
+	queries chan inQuery    // for the goroutine that hashes existing files
 	frames  chan []byte     // free buffers for Block frames
 	written fileSystems     // the file systems to flush at the end
 	names   *caseGuard
@@ -81,6 +84,7 @@ type Receiver struct {
 // when the context ends.
 func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o ReceiveOptions) *Receiver {
 	ctx, end := context.WithCancelCause(ctx)
+	o.Again = o.Again || o.Resume
 	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, main: newLane(ctx, conn), dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
@@ -159,6 +163,9 @@ func (r *Receiver) Run() (Result, error) {
 	r.placeBatch()
 	if r.work != nil {
 		close(r.work)
+	}
+	if r.queries != nil {
+		close(r.queries)
 	}
 	if r.blocks != nil {
 		close(r.blocks)
@@ -294,6 +301,10 @@ func (r *Receiver) handle(t Type, p []byte) error {
 		return r.large(p)
 	case Ask:
 		return r.ask(p)
+	case Query:
+		return r.query(p)
+	case Same:
+		return r.same(p)
 	case Keep, Hole:
 		return r.span(t, p)
 	case End, Drop:

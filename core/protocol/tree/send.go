@@ -41,6 +41,8 @@ type SendOptions struct {
 	Sum Sum // must be the same as the receiver's
 	// Again is true if an earlier attempt of this copy was interrupted.
 	Again bool
+	// Resume must be the same as the receiver's.
+	Resume bool
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
 	// numbers of files and bytes that the receiver has written so far. Several goroutines call
 	// these functions.
@@ -60,9 +62,10 @@ type Sender struct {
 	main *lane
 	wg   sync.WaitGroup // waits for the goroutines that read from the lanes
 
-	queue    chan item     // passes items from walk() to Run
-	large    chan struct{} // a semaphore that limits the number of announced large files
-	lastDir  uint32        // the highest directory number so far
+	queue    chan item      // passes items from walk() to Run
+	large    chan struct{}  // a semaphore that limits the number of announced large files
+	queries  chan *outQuery // the unanswered queries, in order
+	lastDir  uint32         // the highest directory number so far
 	lastFile uint32
 	wanted   bool // WantsLanes was called
 
@@ -79,6 +82,10 @@ func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *
 	s := &Sender{o: o, src: src, ctx: ctx, end: end, main: newLane(ctx, conn), queue: make(chan item, aheadMost),
 		large: make(chan struct{}, aheadLarge), open: map[uint32]*outFile{}}
 	s.lanes = []*lane{s.main}
+	if o.Resume {
+		s.o.Again = false // queries take the place of announcing small files
+		s.queries = make(chan *outQuery, maxQueries)
+	}
 	return s
 }
 
@@ -228,6 +235,8 @@ func (s *Sender) hear(t Type, p []byte) error {
 			o.haveAll <- struct{}{}
 		}
 		return nil
+	case Hash:
+		return s.takeHash(p)
 	case Trouble:
 		var problem Problem
 		if len(p) > maxDoc || json.Unmarshal(p, &problem) != nil {
@@ -404,12 +413,12 @@ func (l *leaving) send(s *Sender) error {
 	return s.main.put(func(b []byte) []byte { return appendID(b, DirUp, l.id) })
 }
 
-// regular queues a regular file. A large file is announced before it is queued. When a copy is resumed, every
+// regular queues a regular file. A large file is announced before it is queued. After a lost connection, every
 // file is announced, so that the receiver can skip the files that it already has. d is nil when copying a
 // single file.
 func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 	if d != nil && st.Size <= MaxSmall && !s.o.Again && !(d.sizeless && mayBeGenerated(st)) {
-		if d.found = append(d.found, smallFile{name, st}); len(d.found) < handful {
+		if d.found = append(d.found, smallFile{name: name, st: st}); len(d.found) < handful {
 			return nil
 		}
 		return s.handOn(d)
@@ -438,6 +447,7 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 	s.mu.Lock()
 	s.open[o.id] = o
 	s.mu.Unlock()
+	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: name})
 	if err := s.main.put(o.largeFrame.append); err != nil {
 		o.release()
 		return err
@@ -448,57 +458,3 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 	}
 	return s.put(o)
 }
-
-// smallFile is a file that fits into one frame.
-type smallFile struct {
-	name string
-	st   *unix.Stat_t // the stat result from the directory walk
-}
-
-// smallFiles is a group of small files in one directory.
-type smallFiles struct {
-	*outDir
-	files []smallFile
-}
-
-// handOn queues the small files that were found in a directory.
-func (s *Sender) handOn(d *outDir) error {
-	if len(d.found) == 0 {
-		return nil
-	}
-	files := d.found
-	d.found = nil
-	return s.put(&smallFiles{outDir: d.use(), files: files})
-}
-
-func (f *smallFiles) send(s *Sender) error {
-	buf := smallBuffers.Get().(*[]byte)
-	defer smallBuffers.Put(buf)
-	for _, file := range f.files {
-		if s.ctx.Err() != nil {
-			return context.Cause(s.ctx)
-		}
-		if err := s.small(f.outDir, file, *buf); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// small reads and sends one small file.
-func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
-	content, st, err := readSmallAt(d.fd, f.name, f.st, buf)
-	switch {
-	case errors.Is(err, unix.ENOENT):
-		return nil
-	case errors.Is(err, errChanged):
-		at := d.path + "/" + f.name
-		return s.skip(at, wire.Refuse(wire.CodeChanged, "%s changed while it was read", at))
-	case err != nil:
-		return s.skip(d.path+"/"+f.name, err)
-	}
-	return s.main.gather(smallFrame{dir: d.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), sum: s.o.Sum.of(content), name: f.name, content: content}.append)
-}
-
-// smallBuffers holds buffers for readSmallAt. Each is one byte longer than the largest small file.
-var smallBuffers = sync.Pool{New: func() any { b := make([]byte, MaxSmall+1); return &b }}

@@ -27,6 +27,7 @@ type outFile struct {
 	generated *bytes.Reader // the content of a generated file; nil for other files
 	sent      blockDigest   // of the blocks that were read
 
+	query   *outQuery     // nil unless the copy is resumed
 	verdict chan byte     // the receiver's answer
 	haveAll chan struct{} // signals that all requested hashes have arrived
 
@@ -60,8 +61,12 @@ func (o *outFile) send(s *Sender) error {
 	case <-s.ctx.Done():
 		return context.Cause(s.ctx)
 	}
+	existing := s.awaitHash(o.query)
 	if verdict != Send {
 		return nil
+	}
+	if o.hasHash(s.ctx, existing) {
+		return s.main.put(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
 	}
 	err := s.content(o)
 	if err == nil {

@@ -32,6 +32,9 @@ const (
 	HeaderTreeSum = "Fleet-Tree-Sum"
 )
 
+// HeaderTreeResume is "1" in the answer of an agent that supports TreeRequest.Resume.
+const HeaderTreeResume = "Fleet-Tree-Resume"
+
 // TreeRequest asks an agent to send or receive its part of a copy.
 type TreeRequest struct {
 	Op   string `json:"op"`
@@ -50,6 +53,9 @@ type TreeRequest struct {
 	// The "again" field is true if the client is retrying after a lost connection. If the previous attempt
 	// still runs, the agent ends it first.
 	Again bool `json:"again,omitempty"`
+	// Resume is true if an earlier command has left this copy unfinished. Files that have arrived are then skipped by their
+	// checksums. Both sides must support that: see HeaderTreeResume.
+	Resume bool `json:"resume,omitempty"`
 	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	Sum string `json:"sum,omitempty"`
 }

@@ -1,0 +1,111 @@
+package file
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/factory"
+)
+
+// cp -r site box:www creates www, so by the rule of cp(1) the same command would then write to www/site. A copy therefore leaves
+// a mark on this computer before its first write, and removes it when the whole command has succeeded. A command that finds the
+// mark writes to the same place. The destination cannot keep the mark, because it does not know how the command has ended.
+
+const (
+	marksDir = "unfinished-copies" // in the state directory
+	markLife = 30 * 24 * time.Hour
+)
+
+// copyMark is the path of the file that marks one source and one destination. The file has the copy's placement. A copy that
+// needs no mark, or cannot have one, has "".
+type copyMark string
+
+func (m copyMark) write(placement string) error {
+	if m == "" || m.read() == placement {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(string(m)), 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(string(m), []byte(placement), 0o600)
+}
+
+// read returns "" unless the copy is unfinished.
+func (m copyMark) read() string {
+	placement, _ := durable.ReadPrivate(string(m), 64)
+	return string(placement)
+}
+
+// copyMarks has the marks of one command. It is safe for concurrent use.
+type copyMarks struct {
+	dir string // "" if the command leaves no marks
+
+	mu  sync.Mutex
+	all []copyMark
+}
+
+// open deletes outdated marks.
+func (m *copyMarks) open(f *factory.Factory) {
+	state, err := f.Dirs.State()
+	if err != nil { // a container can copy without a home
+		return
+	}
+	m.dir = filepath.Join(state, marksDir)
+	entries, _ := os.ReadDir(m.dir) // the first mark creates it
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > markLife {
+			os.Remove(filepath.Join(m.dir, e.Name()))
+		}
+	}
+}
+
+// apply gives a transfer its mark, and makes it continue an unfinished copy.
+func (m *copyMarks) apply(t *transfer) {
+	if m.dir == "" {
+		return
+	}
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", t.src.location(), t.src.base(), t.dst.location()))
+	t.mark = copyMark(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
+	m.mu.Lock()
+	m.all = append(m.all, t.mark)
+	m.mu.Unlock()
+	placement := t.mark.read()
+	t.resumes = placement != ""
+	if placement == wire.TreeNamed && t.dst.placement == "" {
+		t.dst.placement = placement
+		if !t.call.WantsJSON() {
+			t.note("continuing the unfinished copy of " + t.src.word + " as " + t.dst.word)
+		}
+	}
+}
+
+// finish removes the marks if the command's result is nil, and returns that result.
+func (m *copyMarks) finish(result error) error {
+	if result == nil {
+		for _, mark := range m.all {
+			mark.remove()
+		}
+	}
+	return result
+}
+
+// remove ignores a failure, which only makes the next command write to the same place.
+func (m copyMark) remove() { os.Remove(string(m)) }
+
+// location identifies a source or a destination, however it was typed.
+func (e copyEnd) location() string {
+	if !e.isLocal() {
+		return e.agent.One.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolved, "~/"))
+	}
+	if absolute, err := filepath.Abs(e.path); err == nil {
+		return absolute
+	}
+	return e.path
+}
