@@ -34,6 +34,7 @@ func (a *Agent) serve(ctx context.Context) {
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	beside.Go(func() { a.serveLoopback(ctx, s) })
+	beside.Go(func() { a.workspaces.SweepKept(ctx) })
 	for ctx.Err() == nil {
 		agent, err := api.Listen(filepath.Join(a.Dirs.Runtime, place.AgentSocket), a.Sockets.Take(place.AgentSocket))
 		var mint *api.Listener

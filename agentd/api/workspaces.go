@@ -20,10 +20,11 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 	for i := range list {
 		list[i].Schema, list[i].Sessions = "", running[list[i].Name]
 	}
+	kept := s.Workspaces.Kept()
 	if r.URL.Query().Get("usage") == "1" {
-		s.Workspaces.Measure(r.Context(), list)
+		s.Workspaces.Measure(r.Context(), list, kept)
 	}
-	return answer(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list})
+	return answer(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, Kept: kept})
 }
 
 func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
@@ -60,7 +61,10 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	name := r.PathValue("name")
-	done, err := s.Workspaces.Remove(r.Context(), name, req.Env,
+	if wire.IsKeptName(name) {
+		return s.freeWorkspace(w, r, name)
+	}
+	done, err := s.Workspaces.Remove(r.Context(), name, req,
 		func() (int, error) { return s.Sessions.CountUsing(name) },
 		func() error { return s.Sessions.Forget(name) })
 	s.record(r, operation(wire.ActivityFile, "remove-workspace", name), err)
@@ -69,6 +73,15 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	}
 	s.Tokens.Revoke(name) // the old tokens must not work for a new workspace with the same name
 	return answer(w, done)
+}
+
+func (s *Server) freeWorkspace(w http.ResponseWriter, r *http.Request, keptName string) error {
+	err := s.Workspaces.Free(keptName)
+	s.record(r, operation(wire.ActivityFile, "remove-workspace", keptName), err)
+	if err != nil {
+		return err
+	}
+	return answer(w, wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: keptName})
 }
 
 func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {

@@ -1,6 +1,7 @@
 package workspace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // checkRepo returns an error if a workspace is not allowed to use this repository.
@@ -43,24 +46,40 @@ func withoutUser(repo string) string {
 }
 
 // ensureCheckouts creates missing checkouts and verifies the origin of existing ones. The
-// caller holds the workspace's lock.
-func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string]string) error {
+// caller holds the workspace's lock. The notes are those of wire.Workspace.
+func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string]string, keys []wire.RepoHostKey) (notes []string, err error) {
 	if len(r.Repos) == 0 {
-		return nil
+		return nil, nil
 	}
 	g, err := m.git(ctx, r, env)
 	if err != nil {
-		return err
+		return nil, err
 	}
+	g.hostKeys = keys
 	for i, p := range r.Repos {
 		if err := g.checkout(ctx, p, filepath.Join(r.Path, p.Dir)); err != nil {
-			return err
+			return nil, err
 		}
 		if i > 0 {
 			hide(r.Path, p.Dir)
 		}
 	}
-	return nil
+	return g.notes, nil
+}
+
+// followOrigins returns the repositories of r. Each gets its wanted URL, if the person has made that the origin of its checkout.
+func (m *Manager) followOrigins(ctx context.Context, r *record, wanted []wire.WorkspaceRepo) []wire.WorkspaceRepo {
+	repos := slices.Clone(r.Repos)
+	g, err := m.git(ctx, r, nil)
+	if err != nil || len(wanted) != len(repos) {
+		return repos
+	}
+	for i, p := range repos {
+		if withoutUser(p.URL) != wanted[i].URL && g.sameOrigin(ctx, wanted[i], filepath.Join(r.Path, p.Dir)) == nil {
+			repos[i].URL = wanted[i].URL
+		}
+	}
+	return repos
 }
 
 // git runs git for one workspace.
@@ -68,7 +87,10 @@ type git struct {
 	program       string
 	env           []string
 	umask         int
+	m             *Manager
 	r             *record
+	hostKeys      []wire.RepoHostKey
+	notes         []string
 	answerTimeout time.Duration // timeout for a git command that only reads a checkout
 }
 
@@ -83,14 +105,30 @@ func (m *Manager) git(ctx context.Context, r *record, env map[string]string) (*g
 		return nil, wire.Refuse(wire.CodeToolMissing, "git is not installed on this machine: %v", err).WithHint("install git on the machine; fleet does not install tools")
 	}
 	all = append(all, "GIT_TERMINAL_PROMPT=0")
-	if variable(all, "GIT_SSH_COMMAND") == "" && variable(all, "GIT_SSH") == "" {
-		all = append(all, "GIT_SSH_COMMAND=ssh -oBatchMode=yes") // git runs unattended, so ssh must not prompt
-	}
-	return &git{program, all, login.Umask(ctx, m.Umask), r, answerTimeout}, nil
+	return &git{program: program, env: all, umask: login.Umask(ctx, m.Umask), m: m, r: r, answerTimeout: answerTimeout}, nil
+}
+
+// command returns a command of git for the repository at dir. If that is damaged, git does not take one above it.
+func (g *git) command(dir string, args ...string) command {
+	env := append(slices.Clip(g.env), "GIT_CEILING_DIRECTORIES="+filepath.Dir(dir))
+	return command{argv: append([]string{g.program}, args...), env: env, dir: dir, umask: g.umask, timeout: checkoutTimeout, wantStdout: true}
 }
 
 func (g *git) run(ctx context.Context, dir string, args ...string) (out, tail string, err error) {
-	return run(ctx, command{argv: append([]string{g.program}, args...), env: g.env, dir: dir, umask: g.umask, timeout: checkoutTimeout, wantStdout: true})
+	return run(ctx, g.command(dir, args...))
+}
+
+// output returns the standard output without its final line end. The error has what git has printed.
+func (g *git) output(ctx context.Context, dir string, args ...string) (string, error) {
+	out, tail, err := g.run(ctx, dir, args...)
+	if err != nil {
+		return "", fmt.Errorf("git %s failed: %w%s", args[0], err, quoted(tail))
+	}
+	return strings.TrimSuffix(out, "\n"), nil
+}
+
+func (g *git) notef(format string, args ...any) {
+	g.notes = append(g.notes, fmt.Sprintf(format, args...))
 }
 
 // checkout verifies or creates one checkout.
@@ -120,7 +158,9 @@ func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) e
 	case err != nil && tail != "":
 		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
 	case err != nil || withoutUser(origin) != withoutUser(p.URL):
-		return wire.Refuse(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, origin, p.URL)
+		return wire.Refuse(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, withoutUser(origin), p.URL).
+			WithHint("to keep the new origin, repeat your fleet workspace create with it in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
+				printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
 	}
 	return nil
 }
@@ -135,20 +175,17 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 	}
 	defer func() { err = errors.Join(err, rmtree.Remove(tmp)) }()
-	failed := func(err error, tail string) error {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", p.URL, err, quoted(tail))
-	}
 	whole := filepath.Join(tmp, "checkout")
-	if _, tail, err := g.run(ctx, tmp, "clone", "--quiet", "--", p.URL, whole); err != nil {
-		return failed(err, tail)
+	if err := g.download(ctx, p.URL, whole); err != nil {
+		return cmp.Or(ctx.Err(), err)
 	}
-	if p.Branch != "" {
-		if tail, err := g.branch(ctx, p.Branch, whole); err != nil {
-			return failed(err, tail)
-		}
+	if err := g.switchTo(ctx, p, whole); err != nil {
+		return cmp.Or[error](ctx.Err(), wire.Refuse(wire.CodeWorkspaceFailed, "cannot check out %s of %s: %v", p.Branch, p.URL, err))
+	}
+	g.addSubmodules(ctx, p.URL, whole, at)
+	g.recordFetched(ctx, whole)
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
 	if at == g.r.Path {
 		st, err := os.Stat(whole)
@@ -158,7 +195,7 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 			err = os.Chmod(whole, st.Mode()&fs.ModeSetgid|0o700)
 		}
 		if err != nil {
-			return failed(err, "")
+			return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 		}
 	}
 	// Unlike os.Rename, rename(2) can replace an existing empty directory.
@@ -166,20 +203,6 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot move the new checkout of %s into the workspace: %v", p.URL, err)
 	}
 	return nil
-}
-
-// branch switches a new clone to a branch. If the repository has no such branch, it creates
-// one.
-func (g *git) branch(ctx context.Context, name, at string) (tail string, err error) {
-	if head, _, err := g.run(ctx, at, "symbolic-ref", "--short", "HEAD"); err == nil && strings.TrimSpace(head) == name {
-		return "", nil
-	}
-	args := []string{"checkout", "--quiet", "-b", name}
-	if _, _, err := g.run(ctx, at, "rev-parse", "--verify", "--quiet", "refs/remotes/origin/"+name); err == nil {
-		args = append(args, "--track", "refs/remotes/origin/"+name)
-	}
-	_, tail, err = g.run(ctx, at, args...)
-	return tail, err
 }
 
 func clonePrefix(name string) string { return "." + name + ".clone-" }

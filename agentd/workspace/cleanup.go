@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // Clean runs the cleanup script and keeps the workspace, which stays usable. If the script fails, so does Clean.
@@ -34,7 +34,7 @@ func (m *Manager) Clean(ctx context.Context, name string, env map[string]string,
 		return nil, notStarted
 	}
 	if err != nil {
-		return nil, wire.Refuse(wire.CodeWorkspaceFailed, "the cleanup script of workspace %s failed: %v%s", name, err, quoted(tail))
+		return nil, scriptFailure("cleanup", name, err, tail)
 	}
 	m.Log.Info("workspace cleaned", "workspace", name)
 	return r.describe(), nil
@@ -56,69 +56,85 @@ func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int
 	return r, nil
 }
 
-// Unsaved lists the checkouts with work that exists only in the workspace. It looks at the workspace's directory and
-// the directories directly in it, including checkouts that a session has made. It contacts no remote repository.
-func (m *Manager) Unsaved(ctx context.Context, name string) (*wire.WorkspaceUnsaved, error) {
-	r, err := m.load(name)
+// Remove runs the cleanup script and deletes the workspace, or moves its directory aside. If the script
+// fails, the result says so, and the removal continues. running() returns the number of sessions in
+// the workspace. If there are any, Remove changes nothing and returns an error. Remove calls
+// forget() to delete the stored sessions before it deletes the record.
+func (m *Manager) Remove(ctx context.Context, name string, req wire.WorkspaceRemoval, running func() (int, error), forget func() error) (*wire.WorkspaceRemoved, error) {
+	h := m.lockFor(name)
+	defer m.release(name, h)
+	h.Lock()
+	defer h.Unlock()
+	r, err := m.loadIdle(ctx, name, running)
 	if err != nil {
 		return nil, err
 	}
-	dirs, err := checkoutsIn(r.Path)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the workspace's directory: %w", err)
-	}
-	unsaved := &wire.WorkspaceUnsaved{Checkouts: []wire.UnsavedCheckout{}}
-	if len(dirs) == 0 {
-		return unsaved, nil
-	}
-	g, err := m.git(ctx, r, nil)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, g.answerTimeout)
-	defer cancel()
-	for _, dir := range dirs {
-		found := g.unsaved(ctx, dir)
-		if found != (wire.UnsavedCheckout{Path: dir}) {
-			unsaved.Checkouts = append(unsaved.Checkouts, found)
+	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
+	if !r.Cleaned {
+		_, err := os.Stat(r.Path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("cannot run the workspace's cleanup script: %w", err)
+		}
+		if err == nil && r.Cleanup != "" {
+			tail, err := m.script(ctx, r, "cleanup", r.Cleanup, req.Env)
+			if ctx.Err() != nil {
+				return nil, ctx.Err() // the client has disconnected and would not learn the result
+			}
+			if err != nil {
+				done.Cleanup, done.Tail = err.Error(), tail
+				m.Log.Warn("cleanup failed", "workspace", name) // omit the error, because it can contain paths (R39)
+			}
+		}
+		r.Cleaned = true
+		if err := m.save(r); err != nil && !wire.DiskFull(err) { // continue on a full disk, because the removal frees space
+			return nil, err
 		}
 	}
-	return unsaved, nil
+	if !req.Discard {
+		done.Unsaved = m.findUnsaved(ctx, r)
+	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	keptName := m.keptName(r)
+	if len(done.Unsaved) > 0 {
+		err = durable.Rename(r.Path, keptPath(r, keptName))
+	} else {
+		err = rmtree.Remove(r.Path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot remove the workspace: %w", err)
+	}
+	if err := forget(); err != nil {
+		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
+	}
+	if done.Kept, err = m.retireRecord(r, keptName); err != nil {
+		return nil, fmt.Errorf("cannot remove the workspace record: %w", err)
+	}
+	m.Log.Info("workspace removed", "workspace", name)
+	return done, nil
 }
 
-// checkoutsIn returns those of root and its subdirectories that are checkouts.
-func checkoutsIn(root string) ([]string, error) {
-	entries, err := os.ReadDir(root)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	var dirs []string
-	for _, e := range entries {
-		at := filepath.Join(root, e.Name())
-		if e.Name() == ".git" {
-			dirs = append(dirs, root)
-			continue
-		}
-		if _, err := os.Lstat(filepath.Join(at, ".git")); err == nil && e.IsDir() {
-			dirs = append(dirs, at)
-		}
-	}
-	return dirs, nil
-}
+// exitDelay is how long Remove waits for session hosts that are about to exit. A session host exits shortly
+// after its client has received the end of the session.
+const exitDelay = 2 * time.Second
 
-// unsaved counts the work in one checkout that no remote branch has.
-func (g *git) unsaved(ctx context.Context, dir string) wire.UnsavedCheckout {
-	found := wire.UnsavedCheckout{Path: dir}
-	ask := func(args ...string) string {
-		out, tail, err := g.run(ctx, dir, append([]string{"--no-optional-locks"}, args...)...)
-		if err != nil && found.Error == "" {
-			found.Error = fmt.Sprintf("git %s failed: %v%s", args[0], err, quoted(tail))
+// remaining returns the number of sessions that still use a workspace. It first waits for sessions
+// that are just ending, so that a client can remove the workspace right after its last session. The
+// caller holds the workspace's lock, so no session can start.
+func (m *Manager) remaining(ctx context.Context, running func() (int, error)) (int, error) {
+	for end := time.Now().Add(exitDelay); ; {
+		n, err := running()
+		if err != nil {
+			return 0, err
 		}
-		return out
+		if n == 0 || time.Now().After(end) {
+			return n, nil
+		}
+		select {
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		case <-time.After(20 * time.Millisecond):
+		}
 	}
-	found.Uncommitted = strings.Count(ask("status", "--porcelain", "--untracked-files=normal"), "\n")
-	found.Stashes = strings.Count(ask("stash", "list"), "\n")
-	commits := ask("rev-list", "--count", "--ignore-missing", "HEAD", "--branches", "--not", "--remotes", "--")
-	found.Unpushed, _ = strconv.Atoi(strings.TrimSpace(commits)) // if git has failed, found.Error says so
-	return found
 }

@@ -27,8 +27,8 @@ import (
 const (
 	// maxTail is how many trailing bytes of a program's output are kept.
 	maxTail = 4 << 10
-	// maxOut is how many bytes of git's standard output are kept.
-	maxOut = 64 << 10
+	// maxOut is how many bytes of git's standard output are accepted. It suffices for a list of 200,000 files.
+	maxOut = 32 << 20
 	// lastWords is how long output is still read after the program has ended. Without a limit, a background
 	// process that keeps the output open would block run() forever.
 	lastWords = 2 * time.Second
@@ -42,13 +42,14 @@ type command struct {
 	umask      int
 	timeout    time.Duration
 	wantStdout bool      // capture standard output separately from standard error
+	input      io.Reader // can be nil
 	live       io.Writer // if not nil, receives a copy of all output as it arrives
 }
 
 var errTimeout = errors.New("timeout")
 
 // run runs a program in a new Unix session (setsid), and kills the program's process group after the timeout. `out`
-// is the beginning of the program's standard output, or "" unless c.wantStdout is set. `tail` is the end of its
+// is the program's standard output, or "" unless c.wantStdout is set. `tail` is the end of its
 // combined standard output and standard error.
 func run(ctx context.Context, c command) (out, tail string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errTimeout)
@@ -57,6 +58,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	masked := []string{"-c", fmt.Sprintf(`umask %04o && exec "$@"`, c.umask), "sh"}
 	cmd := exec.CommandContext(ctx, "/bin/sh", append(masked, c.argv...)...)
 	cmd.Env, cmd.Dir = c.env, c.dir
+	cmd.Stdin = c.input
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = lastWords
@@ -72,6 +74,8 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 		err = runScript(cmd, &said)
 	}
 	switch {
+	case head.Len() == maxOut:
+		err = fmt.Errorf("too much output (limit %d bytes)", maxOut)
 	case errors.Is(err, exec.ErrWaitDelay):
 		err = nil // the program succeeded, but a background process still holds its output open
 	case err != nil && errors.Is(context.Cause(ctx), errTimeout):
@@ -165,9 +169,6 @@ func WithOutput(ctx context.Context, w io.Writer) context.Context {
 
 // script runs a prepare or cleanup script in the workspace directory and returns the tail of its output.
 func (m *Manager) script(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
-	if err := executable(r.Shell); err != nil {
-		return "", &wire.Refusal{Code: wire.CodeToolMissing, Msg: fmt.Sprintf("cannot run the workspace's shell: %v", err)}
-	}
 	file, err := writeScript(filepath.Join(m.Dir, recordsDir), what, text)
 	if err != nil {
 		if dir, unusable := installation.PrepareFallback(place.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}); unusable == nil {
@@ -178,10 +179,42 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 		return "", fmt.Errorf("cannot write the script: %w", err)
 	}
 	defer os.Remove(file)
+	argv, err := r.scriptCommand(what, text, file)
+	if err != nil {
+		return "", err
+	}
 	live, _ := ctx.Value(outputKey{}).(io.Writer)
-	_, tail, err = run(ctx, command{live: live, argv: []string{r.Shell, file}, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
+	_, tail, err = run(ctx, command{live: live, argv: argv, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
 		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
 	return tail, err
+}
+
+// scriptCommand returns the command that runs a script, which is stored in `file`.
+func (r *record) scriptCommand(what, text, file string) ([]string, error) {
+	if !r.ByFirstLine || !strings.HasPrefix(text, "#!") {
+		if err := executable(r.Shell); err != nil {
+			return nil, wire.Refuse(wire.CodeToolMissing, "cannot run the workspace's shell: %v", err)
+		}
+		return []string{r.Shell, file}, nil
+	}
+	program, argv, err := shim.ScriptCommand([]byte(text), file, []string{"the " + what + " script"}, r.Path)
+	if err != nil {
+		return nil, wire.Refuse(wire.CodeToolMissing, "%v", err)
+	}
+	argv[0] = program
+	return argv, nil
+}
+
+// notFoundStatus is the exit status of a shell that has not found a program.
+const notFoundStatus = 127
+
+// scriptFailure returns the error for a script that has run and failed.
+func scriptFailure(what, workspace string, err error, tail string) error {
+	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, quoted(tail))
+	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
+		return failure.WithHint(`a script does not read your shell's profile, which adds ~/.local/bin or nvm to PATH; for such a tool, write in the script: "$SHELL" -lic 'TOOL ARGUMENTS'`)
+	}
+	return failure
 }
 
 // writeScript writes a script to a new file in dir, and returns the path of the file.

@@ -30,12 +30,20 @@ func (m *Manager) markUsed(name string) {
 
 // Measure fills in each workspace's Usage field. The caller must have set the Sessions fields. Each workspace
 // but the last gets at most half of the remaining time, so that a very large one cannot starve the others.
-func (m *Manager) Measure(ctx context.Context, list []wire.Workspace) {
+func (m *Manager) Measure(ctx context.Context, list []wire.Workspace, kept []wire.KeptWorkspace) {
 	end := time.Now().Add(measureTimeout)
+	left := len(list) + len(kept)
+	next := func(w wire.Workspace) *wire.WorkspaceUsage {
+		within, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(min(2, left)))
+		defer cancel()
+		left--
+		return m.measure(within, w)
+	}
 	for i := range list {
-		within, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(min(2, len(list)-i)))
-		list[i].Usage = m.measure(within, list[i])
-		cancel()
+		list[i].Usage = next(list[i])
+	}
+	for i := range kept {
+		kept[i].Usage = next(wire.Workspace{Name: kept[i].Name, Path: kept[i].Path})
 	}
 }
 

@@ -11,6 +11,8 @@
 //   - Only Remove deletes a workspace, and never while a session runs or starts in it. If a removal is
 //     interrupted, the next Remove call resumes it: the record is deleted last, and says whether the cleanup
 //     script has already run. If the disk is too full to update the record, the script may run again.
+//   - Remove deletes work that exists nowhere else only if the caller asks for that. Otherwise it moves the directory
+//     aside. unsaved.go says what counts as work, and kept.go how long it stays.
 //   - The environment that a caller passes is used only while scripts and git run. It is never
 //     written to a file or passed as an argument.
 //
@@ -18,6 +20,7 @@
 package workspace
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -89,6 +92,10 @@ type record struct {
 	CreatedAt wire.Time            `json:"created_at"`
 	// Cleaned is true if the workspace is being removed and its cleanup script has already run.
 	Cleaned bool `json:"cleaned"`
+	// Base is where new branches start.
+	Base string `json:"base,omitempty"`
+	// ByFirstLine is true if a script's #! line comes before Shell. Scripts that older agents have stored keep their shell.
+	ByFirstLine bool `json:"by_first_line,omitempty"`
 }
 
 func missing(name string) *wire.Refusal {
@@ -134,7 +141,12 @@ func (m *Manager) load(name string) (*record, error) {
 	if wire.CheckName(name) != nil {
 		return nil, missing(name)
 	}
-	b, err := durable.ReadPrivate(m.recordPath(name), maxRecord)
+	return m.read(m.recordPath(name), name, name)
+}
+
+// read reads the record of a workspace from a file. `entry` is the name that the workspace's directory has now.
+func (m *Manager) read(file, name, entry string) (*record, error) {
+	b, err := durable.ReadPrivate(file, maxRecord)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, missing(name)
 	}
@@ -147,12 +159,13 @@ func (m *Manager) load(name string) (*record, error) {
 	}
 	// The data directory may have moved since the record was written, for example with the home directory.
 	// Workspaces in the default location move along with it.
-	usual := filepath.Join(m.Dir, name)
+	usual := filepath.Join(m.Dir, entry)
 	if strings.HasSuffix(r.Path, filepath.Join("/", filepath.Base(filepath.Dir(m.Dir)), filepath.Base(m.Dir), name)) {
 		if _, err := os.Lstat(usual); err == nil {
 			r.Path = usual
 		}
 	}
+	r.Path = filepath.Join(filepath.Dir(r.Path), entry)
 	return &r, nil
 }
 
@@ -175,11 +188,22 @@ func (m *Manager) save(r *record) error {
 func (r *record) same(there *record) bool {
 	was := *there
 	was.CreatedAt, was.Repos = r.CreatedAt, slices.Clone(there.Repos)
-	was.Prepare, was.Cleanup, was.Shell, was.TimeoutS = r.Prepare, r.Cleanup, r.Shell, r.TimeoutS
+	was.takeScripts(r)
+	if r.Base == "" {
+		was.Base = ""
+	}
 	for i := range was.Repos {
 		was.Repos[i].URL = withoutUser(was.Repos[i].URL)
 	}
 	return reflect.DeepEqual(r, &was)
+}
+
+func (r *record) takeScripts(from *record) {
+	r.Prepare = from.Prepare
+	r.Cleanup = from.Cleanup
+	r.Shell = from.Shell
+	r.ByFirstLine = from.ByFirstLine
+	r.TimeoutS = from.TimeoutS
 }
 
 func (r *record) describe() *wire.Workspace {
@@ -252,30 +276,40 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	case err == nil && there.Cleaned:
 		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", r.Name).WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
 	case err == nil:
-		if !r.same(there) {
-			return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with other repositories or directories", r.Name).WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
-		}
-		if there.Prepare != r.Prepare || there.Cleanup != r.Cleanup || there.Shell != r.Shell || there.TimeoutS != r.TimeoutS {
-			there.Prepare, there.Cleanup, there.Shell, there.TimeoutS = r.Prepare, r.Cleanup, r.Shell, r.TimeoutS
-			if err := m.save(there); err != nil {
-				return nil, err
-			}
-		}
-		if err := m.ensureCheckouts(ctx, there, req.Env); err != nil {
-			return nil, err
-		}
-		return there.describe(), nil
+		return m.update(ctx, there, r, req)
 	case !errors.As(err, &gone):
 		return nil, err
 	}
 	if err := m.createFiles(r); err != nil {
 		return nil, err
 	}
-	if err := m.ensureCheckouts(ctx, r, req.Env); err != nil {
+	created := r.describe()
+	if created.Notes, err = m.ensureCheckouts(ctx, r, req.Env, req.HostKeys); err != nil {
 		return nil, errors.Join(err, rmtree.Remove(r.Path), durable.Remove(m.recordPath(r.Name)))
 	}
 	m.Log.Info("workspace created", "workspace", r.Name)
-	return r.describe(), nil
+	return created, nil
+}
+
+// update handles a request for a workspace that exists.
+func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.WorkspaceRequest) (_ *wire.Workspace, err error) {
+	r := *stored
+	r.Repos = m.followOrigins(ctx, stored, wanted.Repos)
+	if !wanted.same(&r) {
+		return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with other repositories or directories, or another base", r.Name).
+			WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
+	}
+	r.takeScripts(wanted)
+	if !reflect.DeepEqual(&r, stored) {
+		if err := m.save(&r); err != nil {
+			return nil, err
+		}
+	}
+	updated := r.describe()
+	if updated.Notes, err = m.ensureCheckouts(ctx, &r, req.Env, req.HostKeys); err != nil {
+		return nil, err
+	}
+	return updated, nil
 }
 
 // createFiles creates the workspace's directory and record. It refuses an existing directory,
@@ -314,6 +348,11 @@ func (m *Manager) checkFits(r *record) error {
 		return wire.Refuse(wire.CodeBusy, "too many workspaces (limit %d)", maxWorkspaces)
 	}
 	mine := realPath(r.Path)
+	for _, kept := range m.Kept() {
+		if strings.HasPrefix(mine, realPath(kept.Path)+"/") {
+			return wire.Refuse(wire.CodeConflict, "%s is inside a removed workspace, which the agent will delete", r.Path)
+		}
+	}
 	for _, name := range names {
 		other, err := m.load(name)
 		if gone := new(wire.Refusal); errors.As(err, &gone) {
@@ -357,7 +396,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 		shell = m.Account.Shell
 	}
 	r := &record{Name: req.Name, Path: filepath.Join(root, req.Name), Repos: slices.Clone(req.Repos), Binds: []string{}, Prepare: req.Prepare, Cleanup: req.Cleanup,
-		Shell: shell, TimeoutS: req.TimeoutS, CreatedAt: wire.Time{Time: time.Now().UTC()}}
+		Shell: shell, ByFirstLine: req.Shell == "", Base: req.Base, TimeoutS: req.TimeoutS, CreatedAt: wire.Time{Time: time.Now().UTC()}}
 	switch {
 	case strings.ContainsRune(req.Root+req.Shell, 0):
 		return bad("a path must not contain a NUL byte")
@@ -386,7 +425,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	seen := map[string]bool{}
 	for i := range r.Repos {
 		p := &r.Repos[i]
-		if err := checkRepo(*p); err != nil {
+		if err := cmp.Or(checkRepo(*p), checkRepo(wire.WorkspaceRepo{URL: p.URL, Branch: r.Base})); err != nil {
 			return nil, err
 		}
 		switch {
@@ -437,7 +476,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 		return r.describe(), end, nil
 	}
 	m.markUsed(name)
-	if err := m.ensureCheckouts(ctx, r, env); err != nil {
+	if _, err := m.ensureCheckouts(ctx, r, env, nil); err != nil {
 		return nil, nil, err
 	}
 	if r.Prepare != "" {
@@ -446,7 +485,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 			return nil, nil, missing
 		}
 		if err != nil {
-			return nil, nil, wire.Refuse(wire.CodeWorkspaceFailed, "the prepare script of workspace %s failed: %v%s", name, err, quoted(tail))
+			return nil, nil, scriptFailure("prepare", name, err, tail)
 		}
 	}
 	return r.describe(), end, nil
@@ -458,75 +497,4 @@ func quoted(tail string) string {
 		return ""
 	}
 	return "; last output:\n" + tail
-}
-
-// Remove runs the cleanup script and deletes the workspace with everything in it. If the script
-// fails, the result says so, and the removal continues. running() returns the number of sessions in
-// the workspace. If there are any, Remove changes nothing and returns an error. Remove calls
-// forget() to delete the stored sessions before it deletes the record.
-func (m *Manager) Remove(ctx context.Context, name string, env map[string]string, running func() (int, error), forget func() error) (*wire.WorkspaceRemoved, error) {
-	h := m.lockFor(name)
-	defer m.release(name, h)
-	h.Lock()
-	defer h.Unlock()
-	r, err := m.loadIdle(ctx, name, running)
-	if err != nil {
-		return nil, err
-	}
-	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
-	if !r.Cleaned {
-		_, err := os.Stat(r.Path)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("cannot run the workspace's cleanup script: %w", err)
-		}
-		if err == nil && r.Cleanup != "" {
-			tail, err := m.script(ctx, r, "cleanup", r.Cleanup, env)
-			if ctx.Err() != nil {
-				return nil, ctx.Err() // the client has disconnected and would not learn the result
-			}
-			if err != nil {
-				done.Cleanup, done.Tail = err.Error(), tail
-				m.Log.Warn("cleanup failed", "workspace", name) // omit the error, because it can contain paths (R39)
-			}
-		}
-		r.Cleaned = true
-		if err := m.save(r); err != nil && !wire.DiskFull(err) { // continue on a full disk, because the removal frees space
-			return nil, err
-		}
-	}
-	if err := rmtree.Remove(r.Path); err != nil {
-		return nil, fmt.Errorf("cannot remove the workspace: %w", err)
-	}
-	if err := forget(); err != nil {
-		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
-	}
-	if err := durable.Remove(m.recordPath(name)); err != nil {
-		return nil, fmt.Errorf("cannot remove the workspace record: %w", err)
-	}
-	m.Log.Info("workspace removed", "workspace", name)
-	return done, nil
-}
-
-// exitDelay is how long Remove waits for session hosts that are about to exit. A session host exits shortly
-// after its client has received the end of the session.
-const exitDelay = 2 * time.Second
-
-// remaining returns the number of sessions that still use a workspace. It first waits for sessions
-// that are just ending, so that a client can remove the workspace right after its last session. The
-// caller holds the workspace's lock, so no session can start.
-func (m *Manager) remaining(ctx context.Context, running func() (int, error)) (int, error) {
-	for end := time.Now().Add(exitDelay); ; {
-		n, err := running()
-		if err != nil {
-			return 0, err
-		}
-		if n == 0 || time.Now().After(end) {
-			return n, nil
-		}
-		select {
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
 }

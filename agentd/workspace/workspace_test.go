@@ -81,7 +81,7 @@ func (w *testManager) enter(name string) error {
 }
 
 func (w *testManager) remove(name string) (*wire.WorkspaceRemoved, error) {
-	return w.Remove(w.t.Context(), name, nil, func() (int, error) { return 0, nil }, func() error { return nil })
+	return w.Remove(w.t.Context(), name, wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return nil })
 }
 
 func code(err error) string {
@@ -407,12 +407,12 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	}
 	leave()
 	leave()
-	if _, err := w.Remove(t.Context(), "task", nil, func() (int, error) { return 1, nil }, nil); code(err) != wire.CodeWorkspaceBusy {
+	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 1, nil }, nil); code(err) != wire.CodeWorkspaceBusy {
 		t.Errorf("removed while a session runs: %v", err)
 	}
 	// An interrupted removal continues without running the cleanup script again.
 	stopped := errors.New("stopped")
-	if _, err := w.Remove(t.Context(), "task", nil, func() (int, error) { return 0, nil }, func() error { return stopped }); !errors.Is(err, stopped) {
+	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return stopped }); !errors.Is(err, stopped) {
 		t.Error(err)
 	}
 	if err := w.enter("task"); code(err) != wire.CodeConflict && code(err) != wire.CodeWorkspaceFailed {

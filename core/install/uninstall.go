@@ -64,6 +64,11 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
 		return err
 	}
+	if !op.env.AcceptLostWork {
+		if err := op.inst.SaveKeptWork(ctx, op.progress); err != nil {
+			return err
+		}
+	}
 	return op.progress.Step(ctx, "files", op.inst.RemoveFiles)
 }
 

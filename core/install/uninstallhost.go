@@ -58,8 +58,13 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		{Name: "work", Do: op.work},
 		{Name: "service", Do: op.service},
 		{Name: "delete", Do: op.deleteRecord},
-		{Name: "files", Do: op.files},
 	})
+	if err == nil && !e.AcceptLostWork {
+		err = op.inst.SaveKeptWork(ctx, p)
+	}
+	if err == nil {
+		err = p.Step(ctx, "files", op.files)
+	}
 	if err == nil {
 		err = settleKeys()
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/factory"
@@ -47,7 +48,8 @@ fleet refuses to uninstall a machine with workspaces or running sessions. Remove
 with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
 workspaces with everything in them, including commits that were not pushed, and runs no
 cleanup scripts. It keeps the files of workspaces that were created with --root. The
-commands of running sessions continue, but nobody can reach them.
+commands of running sessions continue, but nobody can reach them. Without that flag,
+the unsaved work of removed workspaces stays on the machine.
 
 ` + upkeep.Help,
 		Max: -1,
@@ -104,14 +106,15 @@ type uninstall struct {
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	outcome, err := u.installer.Do(ctx, one, "uninstalled", u.steps)
 	if doc, is := outcome.Document.(*wire.Install); is && err == nil && !one.WantsJSON() {
-		noteKeptKeys(one.Call, doc)
+		noteLeftovers(one.Call, doc)
 	}
 	return outcome, err
 }
 
-func noteKeptKeys(c *command.Call, doc *wire.Install) {
+func noteLeftovers(c *command.Call, doc *wire.Install) {
 	for _, step := range doc.Steps {
-		if step.Name == install.StepKeys && step.Status == wire.StepSkipped {
+		keepsKeys := step.Name == install.StepKeys && step.Status == wire.StepSkipped
+		if keepsKeys || step.Name == steps.StepKeptWork {
 			c.Notef("warning: %s", step.Detail)
 		}
 	}
@@ -171,7 +174,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 			result = step.Detail
 		}
 	}
-	noteKeptKeys(c, doc)
+	noteLeftovers(c, doc)
 	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err
 }

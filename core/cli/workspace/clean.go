@@ -11,6 +11,7 @@ import (
 type cleanOptions struct {
 	machine, name string
 	variables     reach.Variables
+	sshAgent      reach.SSHAgentFlag
 }
 
 func cleanCommand(via reach.Reach) *command.Command {
@@ -23,7 +24,7 @@ func cleanCommand(via reach.Reach) *command.Command {
 			"The workspace stays usable, and fleet workspace rm runs the script again.",
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
-		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables)),
+		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),
 		Run:        func(ctx context.Context, c *command.Call) error { return runClean(ctx, c, via, opts) },
 	}
 }
@@ -41,6 +42,11 @@ func runClean(ctx context.Context, c *command.Call, via reach.Reach, opts cleanO
 		return err
 	}
 	defer agent.Close()
+	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), env)
+	if err != nil {
+		return err
+	}
+	defer stopSSHAgent()
 	kept, err := agent.CleanWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
 	if err == nil && !kept.Cleanup {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)

@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/reach"
@@ -20,12 +21,14 @@ import (
 type createOptions struct {
 	machine, name    string
 	repos            []string
-	branch           string
+	branch, base     string
+	baseSet          bool
 	prepare, cleanup pathFlag
 	binds            []string
 	root, shell      pathFlag
 	timeout          time.Duration
 	variables        reach.Variables
+	sshAgent         reach.SSHAgentFlag
 }
 
 // pathFlag is the value of a flag that must not be empty if it is set.
@@ -47,27 +50,32 @@ func createCommand(via reach.Reach) *command.Command {
 		Args:    "MACHINE NAME",
 		Summary: "create a workspace and its checkouts",
 		Help: `The first repository is checked out in the workspace itself. Each other one gets a directory with its name,
-or NAME-BRANCH if the same repository is given more than once. fleet creates a branch that the repository does
-not have.
+or NAME-BRANCH if the same repository is given more than once. Submodules are cloned too.
+
+After #, name a branch, a tag, a commit or a ref such as pull/7/head. fleet creates a branch that the repository
+does not have, and says so. For a private repository, add -A.
 
 If the workspace exists with the same repositories and directories, fleet creates what is missing in it and
 replaces its scripts.
 
 The prepare script runs before each command, so it must be safe to repeat. The cleanup script runs when the
 workspace is removed. Both run in the workspace, with the variables FLEET_WORKSPACE, FLEET_WORKSPACE_PATH,
-FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed on the machine.`,
+FLEET_REPO and FLEET_BRANCH. A #! line chooses a script's interpreter.
+git and all tools for the scripts must be installed on the machine.`,
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
 			command.Strings(&opts.repos, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
 			command.String(&opts.branch, "branch", "", "`BRANCH` for repositories without #BRANCH"),
+			command.String(&opts.base, "base", "", "start a new branch at `REF`, which must exist (default: the default branch)").SetAnywhere(&opts.baseSet),
 			opts.prepare.flag("prepare", "script `FILE` to run before each command, or - for standard input"),
 			opts.cleanup.flag("cleanup", "script `FILE` to run when the workspace is removed"),
 			command.Strings(&opts.binds, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
 			opts.root.flag("root", "create the workspace in `DIR` on the machine"),
-			opts.shell.flag("shell", "run the scripts with the shell at `PATH`, instead of the account's shell"),
+			opts.shell.flag("shell", "run the scripts with the shell at `PATH`, instead of their #! line or the account's shell"),
 			command.Duration(&opts.timeout, "timeout", 0, "stop a script after `D` (default 10m)"),
 			scriptVariablesFlag(&opts.variables),
+			opts.sshAgent.Flag(sshAgentUsage),
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runCreate(ctx, c, via, opts) },
 	}
@@ -78,6 +86,8 @@ func (opts *createOptions) check() error {
 		return err
 	}
 	switch {
+	case opts.baseSet && opts.base == "":
+		return fault.Usagef("--base is empty")
 	case opts.root.empty():
 		return fault.Usagef("--root is empty")
 	case opts.shell.empty():
@@ -109,15 +119,47 @@ func runCreate(ctx context.Context, c *command.Call, via reach.Reach, opts creat
 		return err
 	}
 	defer agent.Close()
+	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), request.Env)
+	if err != nil {
+		return err
+	}
+	defer stopSSHAgent()
+	if err := checkAgentKnows(ctx, agent, request); err != nil {
+		return err
+	}
+	request.HostKeys = knownHostKeys(ctx, c.Getenv("HOME"), request.Repos)
 	workspace, err := agent.CreateWorkspace(ctx, *request)
 	if err != nil {
 		return err
 	}
+	for i, note := range workspace.Notes {
+		workspace.Notes[i] = fault.ForMachine(note, agent.Machine)
+	}
 	if c.WantsJSON() {
 		return c.Print(agent.One.About(workspace))
 	}
+	for _, note := range workspace.Notes {
+		c.Notef("%s: %s", agent.One.Label(), command.Paragraph{Text: note, Indent: "  "})
+	}
 	_, err = c.Stdout.Println(workspace.Path)
 	return err
+}
+
+// checkAgentKnows refuses a base that the agent would ignore, and warns of what else it may get wrong.
+func checkAgentKnows(ctx context.Context, agent *reach.Agent, req *wire.WorkspaceRequest) error {
+	hasFirstLine := req.Shell == "" && (strings.HasPrefix(req.Prepare, "#!") || strings.HasPrefix(req.Cleanup, "#!"))
+	if len(req.Repos) == 0 && !hasFirstLine {
+		return nil
+	}
+	isOld, err := isOldAgent(ctx, agent)
+	switch {
+	case !isOld:
+		return err
+	case req.Base != "":
+		return tooold.Agent(agent.One.Label(), "for --base")
+	}
+	warnOfOldAgent(agent, "to check out tags, commits and submodules, and to read the #! line of a script")
+	return nil
 }
 
 // workspaceRequest reads the local files that the options name, and builds the request.
@@ -125,6 +167,7 @@ func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceReque
 	req := &wire.WorkspaceRequest{
 		Name:     opts.name,
 		Root:     opts.root.path,
+		Base:     opts.base,
 		Binds:    opts.binds,
 		Shell:    opts.shell.path,
 		TimeoutS: opts.timeout.Seconds(),
@@ -139,8 +182,13 @@ func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceReque
 	if req.Cleanup, err = readScript(c, "cleanup", opts.cleanup.path); err != nil {
 		return nil, err
 	}
-	req.Repos, err = workspaceRepos(opts.repos, opts.branch)
-	return req, err
+	if req.Repos, err = workspaceRepos(opts.repos, opts.branch); err != nil {
+		return nil, err
+	}
+	if req.Base != "" && !slices.ContainsFunc(req.Repos, func(r wire.WorkspaceRepo) bool { return r.Branch != "" }) {
+		return nil, fault.Usagef("--base needs --repo, and the name of the new branch in --branch")
+	}
+	return req, nil
 }
 
 // maxScript is the maximum size of a prepare or cleanup script, in bytes.

@@ -98,6 +98,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 			g.Add(row...)
 		}
 	}
+	defer noteAllKept(c, done)
 	if len(g.Rows) == 0 {
 		c.Notef("no workspaces")
 		return nil
@@ -105,14 +106,30 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 	return g.Write(screen.Of(c))
 }
 
-func workspaceCells(w wire.Workspace) []screen.Cell {
-	size, used := "-", "-"
-	if u := w.Usage; u != nil {
-		size = view.DiskSize(u.SizeBytes)
-		used = printable.Age(time.Duration(u.IdleS) * time.Second)
-		if u.Partial {
-			size = ">" + size
+// noteAllKept describes removed workspaces on standard error, so that the table has only workspaces that can be used.
+func noteAllKept(c *command.Call, done []fanout.Done) {
+	for _, d := range done {
+		for _, kept := range d.Document.(*wire.Workspaces).Kept {
+			c.Notef("\nThe removed workspace %s on %s has unsaved work, and takes %s.", kept.Name, d.Label(), sizeCell(kept.Usage))
+			noteKept(c, d.Label(), kept)
 		}
+	}
+}
+
+func sizeCell(u *wire.WorkspaceUsage) string {
+	switch {
+	case u == nil:
+		return "-"
+	case u.Partial:
+		return ">" + view.DiskSize(u.SizeBytes)
+	}
+	return view.DiskSize(u.SizeBytes)
+}
+
+func workspaceCells(w wire.Workspace) []screen.Cell {
+	used := "-"
+	if u := w.Usage; u != nil {
+		used = printable.Age(time.Duration(u.IdleS) * time.Second)
 	}
 	repo, branch := "-", "-"
 	if len(w.Repos) > 0 {
@@ -122,5 +139,5 @@ func workspaceCells(w wire.Workspace) []screen.Cell {
 	if len(w.Repos) > 1 {
 		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
 	}
-	return screen.Words(w.Name, fmt.Sprint(w.Sessions), size, used, repo, branch, w.Path)
+	return screen.Words(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
 }

@@ -14,6 +14,7 @@ import (
 type rmOptions struct {
 	machine, name string
 	variables     reach.Variables
+	sshAgent      reach.SSHAgentFlag
 	yes           bool
 }
 
@@ -22,22 +23,27 @@ func rmCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "rm",
 		Args:    "MACHINE NAME",
-		Summary: "run the cleanup script, and delete a workspace with all its files",
-		Help: "A workspace cannot be removed while a session runs in it. The output of ended sessions is deleted too. " +
-			"If the cleanup script fails, fleet reports that and deletes the workspace anyway. " +
-			"On a terminal, fleet names unpushed and uncommitted work, and asks first. fleet workspace clean keeps the files.",
+		Summary: "run the cleanup script, and remove a workspace",
+		Help: `A workspace cannot be removed while a session runs in it. The output of ended sessions is deleted too.
+If the cleanup script fails, fleet reports that and removes the workspace anyway.
+
+On a terminal, fleet names work that exists nowhere else, and asks first: unpushed commits, stashes, and
+files that git neither has nor ignores. If such work is left after a cleanup script, or fleet cannot ask,
+the directory is moved aside for 14 days, or until the disk runs low. fleet workspace ls shows it as
+NAME@SUFFIX, and this command deletes it under that name.`,
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.yes, "yes", "do not ask about unpushed or uncommitted work"),
+			command.Bool(&opts.yes, "yes", "delete unpushed and uncommitted work too, without asking"),
 			scriptVariablesFlag(&opts.variables),
+			opts.sshAgent.Flag(sshAgentUsage),
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runRm(ctx, c, via, opts) },
 	}
 }
 
 func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions) error {
-	if err := checkWorkspaceName(opts.name); err != nil {
+	if err := checkWorkspaceName(opts.name); err != nil && !wire.IsKeptName(opts.name) {
 		return err
 	}
 	env, err := readScriptVariables(c, opts.variables)
@@ -49,12 +55,16 @@ func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions
 		return err
 	}
 	defer agent.Close()
-	if !opts.yes && !c.WantsJSON() && command.IsTerminal(c.Stdin) && command.IsTerminal(c.Stderr) {
-		if err := confirmLoss(ctx, c, agent, opts); err != nil {
-			return err
-		}
+	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), env)
+	if err != nil {
+		return err
 	}
-	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
+	defer stopSSHAgent()
+	discard, err := mayDiscard(ctx, c, agent, opts)
+	if err != nil {
+		return err
+	}
+	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env, Discard: discard})
 	if err != nil {
 		return err
 	}
@@ -65,32 +75,65 @@ func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions
 		reason := removed.Cleanup + "\n" + strings.TrimSpace(removed.Tail)
 		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  "})
 	}
+	if kept := removed.Kept; kept != nil {
+		c.Notef("Workspace %s is removed, but had work that exists nowhere else:", opts.name)
+		noteUnsaved(c, removed.Unsaved)
+		noteKept(c, agent.One.Label(), *kept)
+	}
 	return nil
 }
 
-// confirmLoss returns an error unless the workspace has no unsaved work, or the person agrees to lose it. It also asks
-// if the machine cannot tell.
-func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) error {
+// mayDiscard reports whether the person accepts the loss of unsaved work. It returns an error if the workspace is to stay.
+func mayDiscard(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
+	if opts.yes || wire.IsKeptName(opts.name) {
+		return true, nil
+	}
+	if !c.WantsJSON() && c.Interactive() {
+		return confirmLoss(ctx, c, agent, opts)
+	}
+	if isOld, _ := isOldAgent(ctx, agent); isOld { // the removal reports a failure
+		warnOfOldAgent(agent, "to keep unpushed or uncommitted work")
+	}
+	return false, nil
+}
+
+// confirmLoss is mayDiscard at a terminal. It also asks if the machine cannot tell whether there is unsaved work.
+func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
+	workspace, err := agent.Workspace(ctx, opts.name)
+	if err != nil {
+		return false, err
+	}
 	checkouts, err := agent.UnsavedInWorkspace(ctx, opts.name)
 	switch {
-	case err == nil && len(checkouts) == 0:
-		return nil
-	case err == nil:
-		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
-	case ctx.Err() != nil || fault.Of(err).Code == wire.CodeWorkspaceMissing:
-		return err
-	default:
+	case ctx.Err() != nil:
+		return false, ctx.Err()
+	case err != nil:
 		c.Notef("fleet: cannot look for unpushed or uncommitted work: %s", err.Error())
-	}
-	for _, checkout := range checkouts {
-		c.Notef("  %s: %s", checkout.Path, describeUnsaved(checkout))
+	case len(checkouts) == 0:
+		return false, nil
+	default:
+		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
+		noteUnsaved(c, checkouts)
 	}
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")
 	if err != nil || agreed {
-		return err
+		// The person may count on the cleanup script to push the work, and gives up only work that fleet has shown.
+		return !workspace.Cleanup && len(checkouts) > 0, err
 	}
-	return fault.New(fault.Refused, "removal_declined", "workspace %s was not removed", opts.name).
+	return false, fault.New(fault.Refused, "removal_declined", "workspace %s was not removed", opts.name).
 		WithHint("to run the cleanup script and keep the files: fleet workspace clean %s %s", command.Quote(opts.machine), opts.name)
+}
+
+func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
+	for _, checkout := range checkouts {
+		c.Notef("  %s: %s", checkout.Path, command.Paragraph{Text: describeUnsaved(checkout), Indent: "    "})
+	}
+}
+
+// noteKept says where the files of a removed workspace are, and how to delete them.
+func noteKept(c *command.Call, machine string, kept wire.KeptWorkspace) {
+	c.Notef("Its files stay until %s, or until the disk runs low, in %s", kept.Until.Shown(), kept.Path)
+	c.Notef("To delete them now: %s", command.Quote("fleet", "workspace", "rm", machine, kept.Name))
 }
 
 func describeUnsaved(checkout wire.UnsavedCheckout) string {
@@ -105,6 +148,7 @@ func describeUnsaved(checkout wire.UnsavedCheckout) string {
 	count(checkout.Unpushed, "unpushed commit", "unpushed commits")
 	count(checkout.Uncommitted, "uncommitted file", "uncommitted files")
 	count(checkout.Stashes, "stash", "stashes")
+	count(checkout.Files, "file outside git", "files outside git")
 	if checkout.Error != "" {
 		parts = append(parts, "cannot check: "+checkout.Error)
 	}

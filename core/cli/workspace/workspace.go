@@ -1,8 +1,11 @@
 package workspace
 
 import (
+	"context"
+
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/reach"
@@ -39,11 +42,28 @@ func scriptVariablesFlag(variables *reach.Variables) command.Flag {
 	return variables.FileFlag("; the variables are passed to the scripts and to git, but are not stored")
 }
 
+const sshAgentUsage = "let git and the scripts use your ssh-agent during this command"
+
+// isOldAgent reports whether the agent neither keeps work nor knows bases, tags and #! lines.
+func isOldAgent(ctx context.Context, agent *reach.Agent) (bool, error) {
+	list, err := agent.Workspaces(ctx)
+	return err == nil && list.Kept == nil, err
+}
+
+// warnOfOldAgent says what an agent is too old for, and how to update it. `what` begins with "to".
+func warnOfOldAgent(agent *reach.Agent, what string) {
+	f := tooold.Agent(agent.One.Label(), what)
+	agent.One.Notef("fleet: warning: %s\nhint: %s", f.Msg, f.Hint)
+}
+
 // readScriptVariables reads each --env-file, and warns about a value that a request cannot carry.
 func readScriptVariables(c *command.Call, variables reach.Variables) (map[string]string, error) {
 	env, err := variables.Read(c, false)
 	if err != nil {
 		return nil, err
+	}
+	if env == nil {
+		env = map[string]string{}
 	}
 	for _, value := range env {
 		if textfile.Check(value) != nil {

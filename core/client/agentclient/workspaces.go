@@ -35,6 +35,11 @@ func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces
 			return nil, fmt.Errorf("the machine lists a workspace with the invalid name %.64q", w.Name)
 		}
 	}
+	for _, kept := range out.Kept {
+		if !wire.IsKeptName(kept.Name) {
+			return nil, fmt.Errorf("the machine lists a removed workspace with the invalid name %.64q", kept.Name)
+		}
+	}
 	return &out, err
 }
 

@@ -222,6 +222,11 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 	if err := p.Step(ctx, "service", inst.Unregister); err != nil {
 		return err
 	}
+	if !acceptLostWork {
+		if err := inst.SaveKeptWork(ctx, p); err != nil {
+			return err
+		}
+	}
 	inst.StopManager() // stop the plugin first, because it has files in the data directory
 	return p.Step(ctx, "files", inst.removeOwnFiles)
 }

@@ -46,21 +46,34 @@ type WorkspaceRequest struct {
 	Repos []WorkspaceRepo `json:"repos,omitempty"` // the first one is checked out in the workspace's directory itself
 	Binds []string        `json:"binds,omitempty"` // absolute paths of other directories that belong to the workspace
 
+	// Base is the branch, tag or commit at which new branches start. If it is empty, they start at the default branch.
+	Base string `json:"base,omitempty"`
+	// HostKeys has what the person's computer knows about the SSH servers of Repos. The agent adds the keys of a server
+	// that the account does not know to its known_hosts.
+	HostKeys []RepoHostKey `json:"host_keys,omitempty"`
+
 	// Prepare and Cleanup hold shell scripts that run in the workspace. The prepare script runs before each
 	// session, and the cleanup script runs before the workspace is removed.
 	Prepare  string  `json:"prepare,omitempty"`
 	Cleanup  string  `json:"cleanup,omitempty"`
-	Shell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to the account's login shell
+	Shell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to their #! line, or the account's login shell
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the time limit for each script; 0 selects the agent's default
 
 	// Env holds environment variables for git. The agent does not store them.
 	Env map[string]string `json:"env,omitempty"`
 }
 
+// RepoHostKey is a host key of a repository's SSH server.
+type RepoHostKey struct {
+	URL  string `json:"url"`  // as in WorkspaceRepo
+	Host string `json:"host"` // as in known_hosts: NAME or [NAME]:PORT
+	Key  string `json:"key"`  // TYPE BASE64
+}
+
 // WorkspaceRepo is a git repository that is checked out in a workspace.
 type WorkspaceRepo struct {
 	URL    string `json:"url"`
-	Branch string `json:"branch,omitempty"` // if empty, the repository's default branch is used
+	Branch string `json:"branch,omitempty"` // or a tag, a commit or another ref; if empty, the repository's default branch is used
 	Dir    string `json:"dir,omitempty"`    // relative to the workspace; empty for the first repository
 }
 
@@ -101,9 +114,17 @@ func CheckWorkspaceName(s string) error {
 	return nil
 }
 
+// IsKeptName reports whether s has the form of KeptWorkspace.Name.
+func IsKeptName(s string) bool {
+	name, suffix, _ := strings.Cut(s, "@")
+	return CheckWorkspaceName(name) == nil && CheckName(suffix) == nil
+}
+
 // WorkspaceRemoval is the body of DELETE /v1/workspaces/{name}, and of a POST to PathWorkspaceCleanup.
 type WorkspaceRemoval struct {
 	Env map[string]string `json:"env,omitempty"` // the environment of the cleanup script
+	// Discard deletes the directory even if it has work that exists nowhere else. Older agents always do that.
+	Discard bool `json:"discard,omitempty"`
 }
 
 // Workspace describes a workspace.
@@ -123,6 +144,16 @@ type Workspace struct {
 	Machine string `json:"machine,omitempty"`
 	// Usage is set only when listing workspaces with the query parameter "usage=1". Older agents never set it.
 	Usage *WorkspaceUsage `json:"usage,omitempty"`
+	// Notes is set only in the answer to a WorkspaceRequest. It says what was checked out, and what is missing.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// KeptWorkspace is the directory of a removed workspace, which has work that exists nowhere else.
+type KeptWorkspace struct {
+	Name  string          `json:"name"`            // WORKSPACE@SUFFIX; a DELETE of a workspace with this name deletes the directory
+	Path  string          `json:"path"`            // absolute
+	Until Time            `json:"until"`           // when the agent deletes it, unless the disk runs low before
+	Usage *WorkspaceUsage `json:"usage,omitempty"` // as in Workspace
 }
 
 // WorkspaceUsage says how large a workspace is, and when it was last used.
@@ -137,6 +168,9 @@ type WorkspaceUsage struct {
 type Workspaces struct {
 	Schema     string      `json:"schema"`
 	Workspaces []Workspace `json:"workspaces"`
+	// Kept is nil if the agent is too old to keep work. Such an agent also ignores WorkspaceRequest.Base and the #! lines of
+	// scripts, and takes every WorkspaceRepo.Branch for a branch.
+	Kept []KeptWorkspace `json:"kept,omitzero"`
 }
 
 // WorkspaceRemoved answers a WorkspaceRemoval.
@@ -146,6 +180,9 @@ type WorkspaceRemoved struct {
 	// Cleanup holds the error if the cleanup script failed. The workspace is removed regardless.
 	Cleanup string `json:"cleanup_error"`
 	Tail    string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
+	// Kept is set if the directory was moved aside, and Unsaved says why.
+	Kept    *KeptWorkspace    `json:"kept,omitempty"`
+	Unsaved []UnsavedCheckout `json:"unsaved,omitempty"`
 }
 
 // WorkspaceUnsaved lists the checkouts with work that a removal of the workspace would lose.
@@ -159,5 +196,6 @@ type UnsavedCheckout struct {
 	Unpushed    int    `json:"unpushed"`    // commits that no remote-tracking branch contains
 	Uncommitted int    `json:"uncommitted"` // changed and untracked files; a lower limit if there are thousands
 	Stashes     int    `json:"stashes"`
+	Files       int    `json:"files,omitempty"` // files outside all checkouts; Path is then the workspace's directory
 	Error       string `json:"error,omitempty"` // why the numbers may be too low
 }

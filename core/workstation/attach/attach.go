@@ -170,6 +170,8 @@ func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 	one.Notef("fleet: %s: %s", machine, exit.Error)
 	if withShell != "" {
 		one.Notef("hint: %s\n      %s", noShell, withShell)
+	} else if exit.Code == noProgram {
+		suggestProfile(one.Call, exit.Error)
 	}
 }
 

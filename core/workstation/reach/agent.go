@@ -58,5 +58,5 @@ func (a *Agent) SSHSession() sshconfig.Session {
 	if l, ok := a.Target.(*linked); ok {
 		return l.resolver.Session(l.route.Target)
 	}
-	return sshconfig.Session{Env: map[string]string{}}
+	return sshconfig.Session{Env: map[string]string{}, Agent: a.One.Getenv("SSH_AUTH_SOCK")}
 }

@@ -1,0 +1,127 @@
+package workspace
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// ssh translates neither of these messages.
+const (
+	sshUnknownHost = "Host key verification failed"
+	sshRefusedKey  = "Permission denied ("
+)
+
+// download clones a repository to the new directory `to`. It takes objects from another checkout of the repository, and
+// copies them, so that the new checkout does not depend on the other one.
+func (g *git) download(ctx context.Context, url, to string) error {
+	g.forbidPrompts(ctx, filepath.Dir(to))
+	sibling := g.m.checkoutOf(url)
+	clone := func() (tail string, err error) {
+		args := []string{"clone", "--quiet", "--origin", "origin"}
+		if sibling != "" {
+			args = append(args, "--reference-if-able", sibling, "--dissociate")
+		}
+		_, tail, err = g.run(ctx, filepath.Dir(to), append(args, "--", url, to)...)
+		return tail, err
+	}
+	tail, err := clone()
+	if err != nil && strings.Contains(tail, sshUnknownHost) && g.addHostKeys(ctx, url) {
+		tail, err = clone()
+	}
+	if err != nil && sibling != "" && accessHint(url, tail) == "" && rmtree.Remove(to) == nil {
+		sibling = "" // it may be damaged, or have been removed meanwhile
+		tail, err = clone()
+	}
+	if err != nil {
+		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, quoted(tail)).WithHint(accessHint(url, tail))
+	}
+	return nil
+}
+
+// accessHint returns a hint if git's output shows that ssh has not logged in, and otherwise "".
+func accessHint(url, tail string) string {
+	switch {
+	case strings.Contains(tail, sshUnknownHost):
+		return "to see and confirm the server's host key, run: fleet exec -t -A MACHINE -- " + printable.Shell("git", "ls-remote", url, "HEAD")
+	case strings.Contains(tail, sshRefusedKey):
+		return "with -A, git uses the keys of your ssh-agent, which ssh-add -l lists"
+	}
+	return ""
+}
+
+// forbidPrompts keeps ssh from trying empty passwords, unless the account may have chosen its own command for ssh. Without a
+// terminal, that command cannot wait for an answer either.
+func (g *git) forbidPrompts(ctx context.Context, dir string) {
+	chosen, _ := g.output(ctx, dir, "config", "--get-regexp", `^(core\.sshcommand$|includeif\.)`) // it fails if nothing matches
+	if chosen == "" && variable(g.env, "GIT_SSH_COMMAND") == "" && variable(g.env, "GIT_SSH") == "" {
+		g.env = append(g.env, "GIT_SSH_COMMAND=ssh -oBatchMode=yes")
+	}
+}
+
+// checkoutOf returns the path of a workspace's checkout of a repository, or "".
+func (m *Manager) checkoutOf(url string) string {
+	all, _ := m.List() // without the list, git downloads everything
+	for _, w := range all {
+		for _, p := range w.Repos {
+			at := filepath.Join(w.Path, p.Dir)
+			if withoutUser(p.URL) == url && !w.Removing && exists(filepath.Join(at, ".git")) {
+				return at
+			}
+		}
+	}
+	return ""
+}
+
+// addHostKeys adds the person's keys for a repository's server to the account's known_hosts, and reports whether it has done
+// so. It adds nothing if the machine knows any key of that server.
+func (g *git) addHostKeys(ctx context.Context, url string) bool {
+	var host, lines string
+	for _, k := range g.hostKeys {
+		if k.URL == url {
+			host = k.Host
+			lines += k.Host + " " + k.Key + "\n"
+		}
+	}
+	file := filepath.Join(g.m.Account.Home, ".ssh", "known_hosts")
+	if host == "" || g.mayKnowHost(ctx, file, host) || g.mayKnowHost(ctx, "/etc/ssh/ssh_known_hosts", host) {
+		return false
+	}
+	os.Mkdir(filepath.Dir(file), 0o700) // after a failure, the next call fails too
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return false
+	}
+	_, err = f.WriteString("\n" + lines) // the last line may lack its end
+	if errors.Join(err, f.Close()) != nil {
+		return false
+	}
+	g.notef("copied the host key of %s from your known_hosts to the machine's", host)
+	return true
+}
+
+func (g *git) mayKnowHost(ctx context.Context, file, host string) bool {
+	if !exists(file) {
+		return false
+	}
+	_, said, _ := run(ctx, command{argv: []string{"ssh-keygen", "-F", host, "-f", file}, env: g.env, timeout: g.answerTimeout, wantStdout: true})
+	return said != "" // a key, or the reason why ssh-keygen cannot tell
+}
+
+// addSubmodules clones the submodules of the checkout in dir, which will move to `at`. A failure is only a warning, because
+// many repositories have submodules that not everybody can read or needs.
+func (g *git) addSubmodules(ctx context.Context, url, dir, at string) {
+	if !exists(filepath.Join(dir, ".gitmodules")) {
+		return
+	}
+	if _, err := g.output(ctx, dir, "submodule", "--quiet", "update", "--init", "--recursive"); err != nil {
+		g.notef("warning: submodules of %s are missing: %v\nto try again, run: fleet exec -t -A MACHINE -- %s", url, err,
+			printable.Shell("git", "-C", at, "submodule", "update", "--init", "--recursive"))
+	}
+}

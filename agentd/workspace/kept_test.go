@@ -1,0 +1,104 @@
+package workspace
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func (w *testManager) removeOrKeep(name string) *wire.WorkspaceRemoved {
+	w.t.Helper()
+	done, err := w.Remove(w.t.Context(), name, wire.WorkspaceRemoval{}, func() (int, error) { return 0, nil }, func() error { return nil })
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return done
+}
+
+func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
+	w := newTestManager(t).withRefs().withSubmodule()
+	const commit = " git commit -q --allow-empty -m mine "
+	const ignore = "echo deep >>.git/info/exclude && mkdir -p deep/er && "
+	for name, c := range map[string]struct {
+		work, cleanup string
+		kept          bool
+	}{
+		"nothing":            {work: "true"},
+		"ignored":            {work: ignore + "touch deep/er/cache"},
+		"amended-and-pushed": {work: "echo 0 >file &&" + commit + "-a &&" + commit + "--amend -m again && git push -q origin HEAD:amended"},
+		"cleanup-pushes":     {work: "echo 1 >file &&" + commit + "-a", cleanup: "git push -q origin HEAD:saved"},
+		"push-fails":         {commit, "git push -q nowhere; true", true},
+		"cleanup-writes":     {"true", "touch report", true},
+		"untracked":          {"git config status.showUntrackedFiles no && touch new", "", true},
+		"assumed-unchanged":  {"git update-index --assume-unchanged file && echo 3 >file", "", true},
+		"skipped":            {"git update-index --skip-worktree file && echo 3 >file", "", true},
+		"stash":              {"echo 3 >file && git stash -q", "", true},
+		"tag":                {commit + "&& git tag mine && git reset -q HEAD~", "", true},
+		"note":               {"git notes add -m mine", "", true},
+		"left-detached":      {"git checkout -q --detach &&" + commit + "&& git checkout -q main", "", true},
+		"worktree":           {ignore + "git worktree add -q deep/er/w && touch deep/er/w/new", "", true},
+		"outer-worktree":     {"git worktree add -q ../../outer", "", true},
+		"nested":             {ignore + "cd deep/er && git init -q &&" + commit, "", true},
+		"bare":               {ignore + "git clone -q --bare . deep/er/b", "", true},
+		"submodule-file":     {"touch lib/new", "", true},
+		"removed-submodule":  {"(cd lib && git checkout -qb mine &&" + commit + ") && git submodule -q deinit -f lib", "", true},
+		"empty-submodule":    {"git submodule -q deinit lib && touch lib/new", "", true},
+		"damaged":            {"rm .git/HEAD", "", true},
+		"no-git":             {"rm -rf .git lib", "", true},
+	} {
+		path := w.create(wire.WorkspaceRequest{Name: name, Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Cleanup: c.cleanup}).Path
+		w.sh("cd " + path + " && " + c.work)
+		done := w.removeOrKeep(name)
+		if kept := done.Kept != nil && exists(done.Kept.Path+"/file"); kept != c.kept || exists(path) {
+			t.Errorf("%s: %+v", name, done)
+		}
+	}
+}
+
+func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
+	w := newTestManager(t)
+	for range 2 {
+		w.sh("touch " + w.create(wire.WorkspaceRequest{Name: "a"}).Path + "/notes")
+		w.Remove(t.Context(), "a", wire.WorkspaceRemoval{}, func() (int, error) { return 0, nil }, func() error { return errors.New("stopped") })
+		w.removeOrKeep("a")
+	}
+	kept := w.Kept()
+	if len(kept) != 2 {
+		t.Fatalf("%+v", kept)
+	}
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", Root: kept[0].Path}); code(err) != wire.CodeConflict {
+		t.Errorf("a workspace inside kept work: %v", err)
+	}
+	if err := w.Free(kept[0].Name); err != nil || exists(kept[0].Path) || !exists(kept[1].Path+"/notes") {
+		t.Errorf("%v, %+v", err, w.Kept())
+	}
+}
+
+func TestKeptWorkGoesWhenItIsOldOrTheDiskIsLow(t *testing.T) {
+	w := newTestManager(t)
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		size  string
+		age   time.Duration
+		disk  disk
+		stays bool
+	}{
+		"recent":       {"2000000", 13 * day, disk{5 << 30, 99 << 30}, true},
+		"old":          {"1", 15 * day, disk{5 << 30, 99 << 30}, false},
+		"low":          {"2000000", 2 * day, disk{500 << 20, 99 << 30}, false},
+		"low-and-new":  {"2000000", 0, disk{500 << 20, 99 << 30}, true},
+		"full":         {"2000000", 0, disk{1 << 20, 99 << 30}, false},
+		"frees-little": {"1", 2 * day, disk{1 << 20, 99 << 30}, true},
+		"small-disk":   {"2000000", 2 * day, disk{500 << 20, 1 << 30}, true},
+		"unknown-disk": {"2000000", 2 * day, disk{}, true},
+	} {
+		w.sh("head -c " + c.size + " /dev/urandom >" + w.create(wire.WorkspaceRequest{Name: name}).Path + "/notes")
+		kept := w.removeOrKeep(name).Kept
+		w.sweepKept(t.Context(), time.Now().Add(c.age), func(string) disk { return c.disk })
+		if exists(kept.Path) != c.stays {
+			t.Errorf("%s: want stays = %v", name, c.stays)
+		}
+	}
+}

@@ -1,0 +1,113 @@
+package workspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	remoteBranches = "refs/remotes/origin/"
+	// shortCommit is the least number of digits that name a commit. A shorter number is more likely that of a ticket.
+	shortCommit = 7
+	fullCommit  = 40
+)
+
+// switchTo checks out what p.Branch names in the new clone at dir: a branch, or else a tag, a commit or another ref. Any other
+// name becomes a new branch. A note describes every result but an existing branch.
+func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) error {
+	if p.Branch == "" {
+		return nil
+	}
+	name := strings.TrimPrefix(p.Branch, "refs/heads/")
+	current, _ := g.output(ctx, dir, "symbolic-ref", "HEAD") // a detached HEAD has no name
+	current = strings.TrimPrefix(current, "refs/heads/")
+	commit, err := g.resolve(ctx, dir, p.Branch)
+	switch {
+	case err != nil:
+	case name == current:
+	case commit == "":
+		return g.createBranch(ctx, p, dir, current)
+	case name != "HEAD" && g.commitOf(ctx, dir, remoteBranches+name) != "":
+		_, err = g.output(ctx, dir, "checkout", "--quiet", "-b", name, "--track", remoteBranches+name)
+	default:
+		g.notef("%s: checked out %s (%.*s), without a branch", p.URL, p.Branch, shortCommit, commit)
+		_, err = g.output(ctx, dir, "checkout", "--quiet", "--detach", commit)
+	}
+	if err != nil || g.r.Base == "" {
+		return err
+	}
+	g.notef("%s: %s exists already, so it does not start at %s", p.URL, p.Branch, g.r.Base)
+	if p.Dir == "" { // further repositories need the base only for a new branch
+		_, err = g.resolveBase(ctx, dir)
+	}
+	return err
+}
+
+// createBranch starts a branch at the workspace's base, or at the branch `current`. The new branch tracks nothing, so that git
+// push cannot change the base.
+func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, current string) error {
+	args := []string{"checkout", "--quiet", "--no-track", "-b", p.Branch}
+	from := current
+	if g.r.Base != "" {
+		commit, err := g.resolveBase(ctx, dir)
+		if err != nil {
+			return err
+		}
+		from = g.r.Base
+		args = append(args, commit)
+	}
+	if _, err := g.output(ctx, dir, args...); err != nil {
+		return err
+	}
+	if commit := g.commitOf(ctx, dir, "HEAD"); commit != "" {
+		g.notef("%s: created the branch %s from %s (%.*s)", p.URL, p.Branch, from, shortCommit, commit)
+	} else {
+		g.notef("%s: created the branch %s without a commit, because the default branch has none", p.URL, p.Branch)
+	}
+	return nil
+}
+
+func (g *git) resolveBase(ctx context.Context, dir string) (string, error) {
+	commit, err := g.resolve(ctx, dir, g.r.Base)
+	if err == nil && commit == "" {
+		err = fmt.Errorf("the base %s is not a branch, a tag or a commit there", g.r.Base)
+	}
+	return commit, err
+}
+
+// resolve returns the commit that a name stands for. It returns "" if there is none, and the name is fit for a new branch.
+func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
+	isHex := strings.Trim(name, "0123456789abcdefABCDEF") == ""
+	candidates := []string{remoteBranches + strings.TrimPrefix(name, "refs/heads/"), "refs/tags/" + name}
+	if strings.Contains(name, "/") || (isHex && len(name) >= shortCommit) {
+		candidates = append(candidates, name)
+	}
+	for _, ref := range candidates {
+		if commit := g.commitOf(ctx, dir, ref); commit != "" {
+			return commit, nil
+		}
+	}
+	// A clone has only branches and tags.
+	isReview := strings.Count(name, "/") == 2 && (strings.HasPrefix(name, "pull/") || strings.HasPrefix(name, "merge-requests/"))
+	isFullName := strings.HasPrefix(name, "refs/") || (isHex && len(name) >= fullCommit)
+	if !isReview && !isFullName {
+		return "", nil
+	}
+	if _, err := g.output(ctx, dir, "fetch", "--quiet", "origin", name); err != nil {
+		return "", err
+	}
+	if commit := g.commitOf(ctx, dir, "FETCH_HEAD"); commit != "" {
+		return commit, nil
+	}
+	return "", errors.New(name + " is not a commit")
+}
+
+// commitOf returns the commit of a ref in the clone, or "".
+func (g *git) commitOf(ctx context.Context, dir, ref string) string {
+	commit, _ := g.output(ctx, dir, "rev-parse", "--verify", "--quiet", ref+"^{commit}")
+	return commit
+}

@@ -1,0 +1,18 @@
+package attach
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/command"
+)
+
+// suggestProfile explains why a program that works in the person's shell was not found. `failure` is the machine's message.
+// The suggested shell is interactive, because nvm is set up in a part of ~/.bashrc that other shells skip.
+func suggestProfile(c *command.Call, failure string) {
+	if len(c.Rest) == 0 || strings.Contains(c.Rest[0], "/") || !strings.HasPrefix(failure, c.Rest[0]+": ") {
+		return
+	}
+	inShell := *c
+	inShell.Rest = []string{"sh", "-c", `exec "$SHELL" -lic "$0"`, command.Quote(c.Rest...)}
+	c.Notef("hint: as with ssh, a command does not read your shell's profile, which adds ~/.local/bin or nvm to PATH; to read it:\n      %s", inShell.Again())
+}
