@@ -79,7 +79,7 @@ var hostileLines = map[string]string{
 	"team add": "team add ira --admin --invite $OUT --sign-key $PRIVATE",
 	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
 	// this computer. They print through the same types as the other commands.
-	"proxy show": "", "proxy set": "",
+	"setup": "", "proxy show": "", "proxy set": "",
 	"team backup": "", "team recover": "", "team merge": "", "team init": "", "team use": "", "team save": "", "team allow": "", "team forget": "",
 	"release ls": "", "release sync": "", "release back": "", "release rm": "", "release keep": "", "release promote": "", "release get": "",
 	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",

@@ -11,7 +11,7 @@ var sections = []struct {
 	heading  string
 	commands []string
 }{
-	{"Log in", []string{"login", "logout", "whoami"}},
+	{"Log in", []string{"setup", "login", "logout", "whoami"}},
 	{"Add and remove machines", []string{"install", "image", "approve", "deny", "admit", "label", "rename", "uninstall", "delete"}},
 	{"See their state", []string{"overview", "ls", "show", "events", "checks", "logs", "wait", "web"}},
 	{"Change them, also while they are away", []string{"run", "release", "order"}},
@@ -27,7 +27,7 @@ var sections = []struct {
 
 // basic lists the commands that the guides use most. fleet help shows only these.
 var basic = []string{
-	"login", "install", "image", "approve", "label", "uninstall", "delete", "overview", "ls", "show", "checks", "events", "web",
+	"setup", "login", "install", "image", "approve", "label", "uninstall", "delete", "overview", "ls", "show", "checks", "events", "web",
 	"run", "release", "order", "exec", "shell", "cp", "forward", "sessions", "attach", "workspace", "update", "rotate", "team", "plugin",
 }
 

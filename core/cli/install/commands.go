@@ -1,5 +1,5 @@
 // Package install has the commands that bring a machine into the fleet and take it out: test, install, approve,
-// deny, admit and uninstall.
+// deny, admit and uninstall. It also has setup, which begins with the server.
 package install
 
 import (
@@ -14,6 +14,7 @@ func Commands(b env.Build) []*command.Command {
 		approveCommand(b),
 		denyCommand(b),
 		installCommand(b),
+		setupCommand(b),
 		testCommand(b),
 		uninstallCommand(b),
 	}

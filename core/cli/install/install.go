@@ -37,6 +37,9 @@ type installOptions struct {
 	yes            bool
 	catchUp        releasing.CatchUp
 
+	// document, unless it is nil, gets the JSON document of a single install in place of standard output.
+	document func(*wire.Install)
+
 	hostsFile string
 	pace      fanout.Pace
 }
@@ -248,7 +251,9 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 
 	doc, err := installer.Install(ctx, o)
 	progress.Done()
-	if c.WantsJSON() { // the document shows the steps of a failed install too
+	if opts.document != nil {
+		opts.document(doc)
+	} else if c.WantsJSON() { // the document shows the steps of a failed install too
 		if err := c.Print(view.About("", o.Name, doc)); err != nil {
 			return err
 		}

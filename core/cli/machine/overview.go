@@ -84,7 +84,7 @@ func greet(ctx context.Context, c *command.Call) error {
 		c.Stdout.Printf(`fleet manages machines that accept no inbound connections.
 You are not logged in.
 
-  set up a server:  sudo planed setup --url https://HOST
+  set up a server:  fleet setup USER@HOST
   log in to it:     fleet login --invite-file fleet.invite
   or join a team:   fleet login --invite-file FILE
 

@@ -33,6 +33,7 @@ type Login struct {
 	Pin        string // replaces the stored root, as --ca-pin does
 	Risks      string // the value of --accept-risk
 	newTeam    string
+	wantsTeam  bool // start a team in the usual directory
 	invite     invitation.Invitation
 	key        *keyring.Source
 }

@@ -27,6 +27,19 @@ import (
 // offeredTeamDir is the directory in HOME that a login offers for a team.
 const offeredTeamDir = "fleet-team"
 
+// FirstLogin takes all four steps with the invitation of planed setup, and asks nothing. keyFile is the value of --key.
+func FirstLogin(ctx context.Context, c *command.Call, invite invitation.Invitation, keyFile string) error {
+	opts := &Login{KeyFile: keyFile, invite: invite, wantsTeam: true}
+	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
+	if err != nil {
+		return err
+	}
+	if !c.WantsJSON() {
+		printLogin(c, me)
+	}
+	return opts.prepareComputer(ctx, c, invite.Servers.Plane, invite.Servers)
+}
+
 // createKey gives a person without an SSH key one, and returns it as keyring.Login does.
 func createKey(c *command.Call) (ssh.Signer, func(), error) {
 	file, err := keyring.Create(c)
@@ -114,6 +127,8 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 		return cmdflags.TeamDir(c, opts.newTeam)
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
+	case v == nil && opts.wantsTeam:
+		return usualTeamDir(c, p)
 	case v != nil || c.WantsJSON():
 		return "", nil
 	}
@@ -121,12 +136,9 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 		c.Notef("The machines already obey a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}
-	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))
+	dir, err := usualTeamDir(c, p)
 	if err != nil {
 		return "", err
-	}
-	if team.IsOfOtherPlane(factory.Of(c).Dirs, p, dir) {
-		dir = p.TeamDirBeside(dir)
 	}
 	if c.Interactive() {
 		agreed, err := c.Confirm(ctx, fmt.Sprintf("Releases and images need a team, also a team of one. Start it in %s (yes/no)? ", dir))
@@ -136,4 +148,15 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 	}
 	c.Notef("Releases and images need a team. To start one, run: fleet team init %s", command.Quote(dir))
 	return "", nil
+}
+
+func usualTeamDir(c *command.Call, p *operator.Plane) (string, error) {
+	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))
+	if err != nil {
+		return "", err
+	}
+	if team.IsOfOtherPlane(factory.Of(c).Dirs, p, dir) {
+		dir = p.TeamDirBeside(dir)
+	}
+	return dir, nil
 }

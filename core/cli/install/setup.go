@@ -1,0 +1,262 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
+	"fleet.example/fleet/core/workstation/keyring"
+)
+
+// SchemaSetup is the schema of SetupResult.
+const SchemaSetup = "fleet.setup/v1"
+
+// SetupResult is the output of fleet setup.
+type SetupResult struct {
+	Schema   string `json:"schema"`
+	URL      string `json:"url"`
+	DepotURL string `json:"depot_url"`
+	KeysDir  string `json:"keys_dir"`
+	Machine  string `json:"machine,omitempty"` // its ID, with --name
+}
+
+type setupOptions struct {
+	agent         installOptions // has the host, its SSH flags, --name and --yes
+	url, depotURL string
+	owner         string
+	keyFile       string
+	keysDir       string
+}
+
+func setupCommand(b env.Build) *command.Command {
+	opts := &setupOptions{agent: installOptions{serviceManager: "auto"}}
+	return &command.Command{
+		Name:    "setup",
+		Args:    "HOST",
+		Summary: "set up your server over SSH, and log in",
+		Help: `HOST needs Linux with systemd, and you need sudo there. fleet shows its plan, and asks. It then
+runs planed setup, with the host's planed or that of this computer. It moves the root key and the
+recovery key to this computer, logs you in, and starts your team.
+
+Machines keep the plane's URL, so prefer a DNS name. Without a terminal, give --url or --yes.
+
+After an interruption, run the same command again. Until you are logged in, it takes a corrected
+--url. It refuses a host with a plane that this computer has not set up.`,
+		Min: 1, Max: 1,
+		Positional: []*string{&opts.agent.host},
+		Flags: slices.Concat(command.JSONFlags(false), command.Flags{
+			command.String(&opts.agent.identity.name, "name", "", "also install the agent in your account there, as the machine `NAME`"),
+			command.String(&opts.url, "url", "", "`URL` of the plane (default: the host's name or address, with a free port)"),
+			command.String(&opts.depotURL, "depot-url", "", "`URL` of the depot (default: the plane's host, with port 8444)"),
+			command.String(&opts.owner, "owner", "", "your `NAME` at the plane (default: your account on the host, or admin for root)"),
+			command.String(&opts.keyFile, "key", "", keyring.Usage),
+			command.String(&opts.keysDir, "keys-dir", "", "move the root key and the recovery key into `DIR` (default: one in ~/fleet-keys)"),
+			command.Bool(&opts.agent.yes, "yes", "accept the plan with its URL; let the host learn your sudo password"),
+		}, opts.agent.destination.Flags()),
+		Light: true,
+		Run:   env.With(b, opts.run),
+	}
+}
+
+// check also brings the URLs into their normal form.
+func (opts *setupOptions) check(c *command.Call) error {
+	for _, url := range []*string{&opts.url, &opts.depotURL} {
+		normal, err := wire.PlaneURL(*url)
+		if err != nil && *url != "" {
+			return fault.Usagef("a URL must be https://HOST or https://HOST:PORT, not %q", *url)
+		}
+		*url = normal
+	}
+	if err := wire.CheckName(opts.owner); err != nil && opts.owner != "" {
+		return fault.Usagef("--owner: %s", err)
+	}
+	if who := factory.Of(c).Identity; who.HasToken() || who.Job != nil {
+		return fault.Usagef("fleet setup logs a person in, so it takes neither a token nor the invitation of a job")
+	}
+	return opts.agent.check(c)
+}
+
+// setup is one run of the command. Package planehost has its invariants.
+type setup struct {
+	*setupOptions
+	call     *command.Call
+	stateDir string
+	host     planehost.Host
+	found    planehost.State
+	record   *planehost.Record
+}
+
+func (opts *setupOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	request, err := opts.agent.request(c)
+	if err := cmp.Or(err, opts.check(c)); err != nil {
+		return err
+	}
+	s := &setup{setupOptions: opts, call: c}
+	if s.stateDir, err = e.Dirs.State(); err != nil {
+		return err
+	}
+	if err := s.prepareServer(ctx, e, request); err != nil {
+		return err
+	}
+	result := SetupResult{Schema: SchemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir}
+	next := "To add a machine: fleet install HOST --name NAME"
+	if request.Name != "" {
+		var installed *wire.Install
+		opts.agent.document = func(doc *wire.Install) { installed = doc }
+		if err := opts.agent.installOne(ctx, e, c, request); err != nil {
+			return err
+		}
+		result.Machine = installed.Machine.ID
+		next = "To work there: " + command.Quote("fleet", "shell", installed.Machine.Name)
+	}
+	s.say("\nThe server is ready. Copy the keys in %s into a password manager: no backup opens without them.\n%s", result.KeysDir, next)
+	return c.Show(result, nil, nil)
+}
+
+func (s *setup) say(format string, args ...any) {
+	if !s.call.WantsJSON() {
+		s.call.Notef(format, args...)
+	}
+}
+
+// prepareServer does all that needs root, and logs in.
+func (s *setup) prepareServer(ctx context.Context, e *env.Env, request install.Options) error {
+	installer, err := e.Installer(nil, nil)
+	if err != nil {
+		return err
+	}
+	if s.canAsk() {
+		installer.Ask = env.AskHostKey(s.call)
+	}
+	account, err := installer.Contact(ctx, request)
+	if err != nil {
+		return err
+	}
+	defer account.Close()
+	factory.Of(s.call).Sudo.ConfirmsAll = s.agent.yes
+	request.Sudo = true
+	root, err := installer.Contact(ctx, request)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	s.host = planehost.Host{Root: root, Account: account}
+	if err := s.inspect(ctx); err != nil {
+		return err
+	}
+	if s.record.LoggedIn {
+		err = s.logInAgain(ctx)
+	} else {
+		err = s.create(ctx, account.Config.HostName)
+	}
+	if err != nil {
+		return err
+	}
+	if request.Name != "" {
+		if err := s.host.EnableLinger(ctx); err != nil { // the install says what follows from that
+			e.Notef("cannot enable lingering: %v", err)
+		}
+	}
+	return s.host.Finish(ctx)
+}
+
+func (s *setup) inspect(ctx context.Context) (err error) {
+	if s.host.Facts, err = hostshell.CollectFacts(ctx, s.host.Account, nil); err != nil {
+		return err
+	}
+	if s.found, err = s.host.Inspect(ctx); err != nil {
+		return err
+	}
+	s.record, err = planehost.OpenRecord(s.stateDir, s.found)
+	return err
+}
+
+// create takes all steps up to the team.
+func (s *setup) create(ctx context.Context, hostName string) error {
+	programs, err := s.plan(ctx, hostName)
+	if err != nil {
+		return err
+	}
+	if programs != "" {
+		s.say("uploading planed and depotd")
+		if s.found.Planed, err = s.host.Upload(ctx, programs); err != nil {
+			return err
+		}
+	}
+	for _, step := range []func(context.Context) error{s.startServices, s.moveKeys, s.checkReachable, s.logIn} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *setup) startServices(ctx context.Context) (err error) {
+	if !s.found.HasPlane { // otherwise, a corrected URL counts only when planed has taken it
+		if err := s.record.Save(s.stateDir); err != nil {
+			return err
+		}
+	}
+	s.say("starting the plane and the depot")
+	if s.record.Pin, err = s.host.Start(ctx, s.found.Planed, s.record, s.owner); err != nil {
+		return err
+	}
+	return s.record.Save(s.stateDir)
+}
+
+func (s *setup) moveKeys(ctx context.Context) (err error) {
+	usual := filepath.Join(s.call.Getenv("HOME"), "fleet-keys", s.record.KeysName())
+	if !s.found.KeyHasLeft || s.record.KeysDir == "" {
+		if s.record.KeysDir, err = filepath.Abs(cmp.Or(s.keysDir, usual)); err != nil {
+			return err
+		}
+	}
+	if err := s.record.Save(s.stateDir); err != nil {
+		return err
+	}
+	moved, err := s.host.MoveKeys(ctx, s.record.KeysDir)
+	if err == nil && len(moved) > 0 {
+		s.say("moved %s from the host to %s", strings.Join(moved, " and "), s.record.KeysDir)
+	}
+	return err
+}
+
+func (s *setup) logIn(ctx context.Context) error {
+	invite, err := s.host.Invitation(ctx, s.record)
+	if err != nil {
+		return err
+	}
+	if err := people.FirstLogin(ctx, s.call, invite, s.keyFile); err != nil {
+		return err
+	}
+	s.record.LoggedIn = true
+	return s.record.Save(s.stateDir)
+}
+
+// logInAgain takes the place of create on a server that is complete.
+func (s *setup) logInAgain(ctx context.Context) error {
+	r := s.record
+	if cmp.Or(s.url, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
+		return fault.New(fault.Refused, wire.CodeConflict, "the host has the plane %s and the depot %s, which are in use", r.URL, r.DepotURL).
+			WithHint("to move the plane with its machines, see: fleet help rotate url")
+	}
+	login := people.Login{KeyFile: s.keyFile}
+	if _, err := login.LogIn(ctx, s.call, r.URL); err != nil {
+		return err
+	}
+	s.say("logged in to %s, which is set up already", r.URL)
+	factory.Of(s.call).SelectPlane(r.URL)
+	factory.Of(s.call).FetchTeam()
+	return nil
+}

@@ -1,0 +1,151 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
+)
+
+func (s *setup) canAsk() bool { return s.call.Interactive() && !s.call.WantsJSON() }
+
+// plan chooses the URLs, and gets the person's consent. It returns the local directory with the programs to upload, or "".
+func (s *setup) plan(ctx context.Context, hostName string) (programs string, err error) {
+	if s.found.Planed == "" {
+		if programs, err = planehost.LocalPrograms(s.host.Facts); err != nil {
+			return "", err
+		}
+	}
+	r := s.record
+	agreed := *r
+	if err := r.ChooseURLs(s.url, s.depotURL, hostName, s.found.Ports); err != nil {
+		return "", fault.Usagef("cannot make a URL from %q", hostName).WithHint("name one with --url")
+	}
+	if *r == agreed {
+		s.say("continuing the setup of %s", r.URL)
+		return programs, nil
+	}
+	if r.URL != agreed.URL {
+		if err := s.checkNewURL(); err != nil {
+			return "", err
+		}
+	}
+	s.showPlan(programs)
+	if !s.canAsk() && !s.agent.yes && s.url == "" {
+		return "", fault.New(fault.Refused, "not_confirmed", "nothing was changed, because fleet cannot ask whether %s is the right URL", r.URL).
+			WithHint("%s", s.againWith(r.URL))
+	}
+	return programs, s.call.Agree(ctx, s.agent.yes, "Set up the server (yes/no)? ")
+}
+
+func (s *setup) againWith(url string) string {
+	return s.call.Again(command.TypedFlag{Name: "url", Value: url, Valued: true})
+}
+
+// checkNewURL refuses a port that is taken, and the URL of a plane that this computer knows. Both errors propose another port.
+func (s *setup) checkNewURL() error {
+	host, port := planehost.SplitURL(s.record.URL)
+	_, depotPort := planehost.SplitURL(s.record.DepotURL)
+	taken := maps.Clone(s.found.Ports)
+	taken[port] = true
+	var other planehost.Record
+	if err := other.ChooseURLs("", "", host, taken); err != nil {
+		return err
+	}
+	if _, err := factory.Of(s.call).Dirs.OpenPlane(s.record.URL); err == nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "this computer knows another plane at %s; nothing was changed", s.record.URL).
+			WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto start a new one: %s", s.againWith(other.URL))
+	}
+	mayBeOurs := s.found.HasPlane || port == depotPort // a port of both servers belongs to nginx
+	if s.found.Ports[port] && !mayBeOurs {
+		return fault.New(fault.Refused, "port_in_use", "another program has port %d on the host; nothing was changed", port).
+			WithHint("%s", s.againWith(other.URL))
+	}
+	return nil
+}
+
+func (s *setup) showPlan(programs string) {
+	s.say("As root on %s, fleet will:", s.agent.host)
+	if programs != "" {
+		s.say("  install planed and depotd from %s of this computer", programs)
+	}
+	reason := ""
+	if s.url == "" && s.found.Ports[planehost.HTTPSPort] && !s.found.HasPlane {
+		reason = ", because port 443 is taken"
+	}
+	s.say("  start the plane at %s%s", s.record.URL, reason)
+	s.say("  start the depot at %s, and a nightly backup", s.record.DepotURL)
+	s.say("  move the root key and the recovery key to %s on this computer", cmp.Or(s.keysDir, "~/fleet-keys"))
+	if name := s.agent.identity.name; name != "" {
+		s.say("  let the account %s run the agent at all times, as the machine %s", s.host.Facts.User, name)
+	}
+	s.say("Machines keep the plane's URL. For another one, such as a DNS name, give --url.")
+}
+
+// reachWithin is how long fleet waits for a port of the new server.
+const reachWithin = 10 * time.Second
+
+// checkReachable names the ports that this computer cannot reach. It precedes the login, after which the URL is fixed.
+func (s *setup) checkReachable(ctx context.Context) error {
+	if s.call.Getenv("HTTPS_PROXY") != "" || s.call.Getenv("https_proxy") != "" { // a direct connection would prove nothing
+		return nil
+	}
+	urls := []string{s.record.URL, s.record.DepotURL}
+	failures := make([]error, len(urls))
+	var wg sync.WaitGroup
+	for i, url := range urls {
+		wg.Go(func() { failures[i] = tryPort(ctx, url) })
+	}
+	wg.Wait()
+	failure := cmp.Or(failures...)
+	if failure == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if unknown, is := errors.AsType[*net.DNSError](failure); is {
+		return fault.New(fault.Unreachable, "unreachable", "the server runs, but this computer cannot resolve %s", unknown.Name).
+			WithHint("create that DNS record, or correct --url; then run this command again")
+	}
+	var blocked []string
+	for i, url := range urls {
+		if _, port := planehost.SplitURL(url); failures[i] != nil {
+			blocked = append(blocked, strconv.Itoa(port))
+		}
+	}
+	blocked = slices.Compact(blocked)
+	return fault.New(fault.Unreachable, "unreachable", "the server runs, but this computer cannot reach its TCP port %s: %w", strings.Join(blocked, " and port "), failure).
+		WithHint("allow that in the firewalls of the host and of its provider, or correct --url; then run this command again%s", firewallCommand(s.found.Firewall, blocked))
+}
+
+func tryPort(ctx context.Context, url string) error {
+	host, port := planehost.SplitURL(url)
+	dialer := net.Dialer{Timeout: reachWithin}
+	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// firewallCommand returns a further line for a hint, or "".
+func firewallCommand(firewall string, ports []string) string {
+	switch firewall {
+	case "ufw":
+		return fmt.Sprintf("\non the host: sudo ufw allow %s/tcp", strings.Join(ports, ","))
+	case "firewalld":
+		return fmt.Sprintf("\non the host: sudo firewall-cmd --permanent --add-port=%s/tcp && sudo firewall-cmd --reload", strings.Join(ports, "/tcp --add-port="))
+	}
+	return ""
+}

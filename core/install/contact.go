@@ -1,0 +1,23 @@
+package install
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/ssh"
+)
+
+// Contact takes the first two steps of an install, and returns the connection, which the caller must close. It uses only the
+// options Host, SSH, Sudo and Confirm.
+func (e *Env) Contact(ctx context.Context, o Options) (*ssh.Conn, error) {
+	p := e.NewProgress(o.Host)
+	conn := e.newOwnedSSH(o.Host, o.SSH)
+	conn.sudo = o.Sudo
+	contact := firstContact{conn, o.Confirm, p.Doc}
+	err := p.Steps(ctx, []steps.NamedStep{{Name: "connect", Do: contact.connect}, {Name: "host-key", Do: contact.hostKey}})
+	if err != nil {
+		conn.close()
+		return nil, err
+	}
+	return conn.Conn, nil
+}

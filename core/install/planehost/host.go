@@ -1,0 +1,177 @@
+package planehost
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+const (
+	// workDir has the ID of the setup. Until the setup ends, it also has the uploaded programs and the secrets.
+	workDir = "/var/lib/fleet-setup"
+	// stepTimeout limits one script.
+	stepTimeout = 15 * time.Minute
+)
+
+// prelude begins each of root's scripts.
+const prelude = `set -e
+umask 077
+work=` + workDir + ` plane=/var/lib/fleet
+lock() { exec 9>>"$work/lock"; flock 9; }
+enter() { mkdir -p "$work"; chmod 711 "$work"; cd "$work"; lock; }
+`
+
+// Host is the server.
+type Host struct {
+	Root    hostshell.Runner
+	Account hostshell.Runner // the person's login
+	Facts   *hostshell.Facts // of that login
+}
+
+func (h Host) asRoot(ctx context.Context, body string, args ...string) (*hostshell.Result, error) {
+	return h.Root.Run(ctx, hostshell.Script{Body: prelude + body, Args: args, Timeout: stepTimeout})
+}
+
+// State is what a host has.
+type State struct {
+	HasPlane bool   // or a depot
+	ID       string // of the setup that has begun there, or ""
+	Pin      string // of the plane
+	// KeyHasLeft is true if a recovery key was written, and is not in the setup's directory.
+	KeyHasLeft bool
+	Planed     string       // the path of a planed that root may run, or ""
+	Ports      map[int]bool // the TCP ports in use
+	Firewall   string       // "ufw", "firewalld", or "" if neither is active
+}
+
+// inspectScript prints lines of a name and a value. exposed() prints each part of a path that another account can change.
+const inspectScript = `
+[ -d /run/systemd/system ] || { echo no-systemd; exit; }
+exposed() {
+  for p in "$1" "$(readlink -f "$1")"; do
+    while [ -n "$p" ]; do
+      [ ! -e "$p" ] || find -H "$p" -prune \( -perm -020 -o -perm -002 -o ! -user 0 \) -print
+      p=${p%/*}
+    done
+  done
+}
+refuse_exposed() { found=$(exposed "$1"); [ -z "$found" ] || { echo "exposed $found"; exit; }; }
+refuse_exposed "$work"
+[ ! -d "$work" ] || lock
+for dir in /usr/bin /usr/local/bin; do
+  refuse_exposed "$dir/planed"
+  refuse_exposed "$dir/depotd"
+  if [ -x "$dir/planed" ] && [ -x "$dir/depotd" ]; then echo "planed $dir/planed"; break; fi
+done
+[ ! -e "$work/id" ] || echo "id $(cat "$work/id")"
+if [ -e "$plane/plane.json" ] || systemctl -q is-active planed depotd; then
+  echo "plane $(grep -so 'sha256:[0-9a-f]*' "$plane/plane.json")"
+fi
+[ ! -e /etc/fleet-backup/recipient.json ] || [ -e "$work/` + recoveryKey + `" ] || echo key-has-left
+cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0:]* 0A .*/port \1/p'
+if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then echo firewall ufw; fi
+if systemctl -q is-active firewalld; then echo firewall firewalld; fi`
+
+// Inspect returns an error if the host cannot become a server.
+func (h Host) Inspect(ctx context.Context) (State, error) {
+	out, err := hostshell.OutputOf(h.asRoot(ctx, inspectScript))
+	if err != nil {
+		return State{}, fmt.Errorf("cannot examine the host: %w", err)
+	}
+	return parseState(string(out))
+}
+
+func parseState(text string) (State, error) {
+	s := State{Ports: map[int]bool{}}
+	for line := range strings.SplitSeq(text, "\n") {
+		switch name, value, _ := strings.Cut(line, " "); name {
+		case "no-systemd":
+			return s, fault.New(fault.Refused, "no_systemd", "the server needs Linux with systemd").
+				WithHint("without systemd, run planed init and planed serve there")
+		case "exposed":
+			return s, fault.New(fault.Refused, "data_unusable", "another account than root can change %q on the host, so root runs nothing from there", value).
+				WithHint("check its content; then give it to root, and remove the write permission of its group and of others")
+		case "planed":
+			s.Planed = value
+		case "id":
+			s.ID = value
+		case "plane":
+			s.HasPlane = true
+			s.Pin = value
+		case "key-has-left":
+			s.KeyHasLeft = true
+		case "firewall":
+			s.Firewall = value
+		case "port":
+			port, _ := strconv.ParseUint(value, 16, 16) // planed setup checks its ports again
+			s.Ports[int(port)] = true
+		}
+	}
+	return s, nil
+}
+
+// startScript runs planed setup, which writes its secrets into the working directory. $1 is the ID. A setup that has created no
+// plane withdraws its ID, because somebody else may create one later.
+const startScript = `enter
+if [ "$(cat id 2>/dev/null)" != "$1" ]; then
+  [ ! -e "$plane/plane.json" ] || { echo "somebody else has just created a plane" >&2; exit 1; }
+  echo "$1" >id
+  sync id .
+fi
+shift
+"$@" || { [ -e "$plane/plane.json" ] || rm id; exit 1; }`
+
+// Start creates and starts the plane and the depot with the program `planed`. It returns the plane's pin.
+func (h Host) Start(ctx context.Context, planed string, r *Record, owner string) (pin string, err error) {
+	args := []string{r.ID, planed, "setup", "--json", "--url", r.URL, "--depot-url", r.DepotURL}
+	if owner != "" {
+		args = append(args, "--owner", owner)
+	}
+	result, err := h.asRoot(ctx, startScript, args...)
+	if err != nil {
+		return "", err
+	}
+	if result.Exit != 0 {
+		return "", startFailure(result)
+	}
+	var plane wire.Plane
+	if json.Unmarshal(result.Stdout, &plane) != nil || !isPin(plane.CAPin) {
+		return "", fmt.Errorf("%s setup has not printed the plane's pin", planed)
+	}
+	return plane.CAPin, nil
+}
+
+func startFailure(result *hostshell.Result) error {
+	for line := range strings.Lines(result.Stderr) {
+		var doc wire.CLIError
+		if json.Unmarshal([]byte(line), &doc) == nil && doc.Schema == wire.SchemaError {
+			return fault.New(fault.Failure, fault.CodeFailure, "planed setup has failed on the host: %s", doc.Error.Message).
+				WithHint("%s", fault.SuggestedBy("the host", strings.ReplaceAll(doc.Error.Hint, "\n", "; ")))
+		}
+	}
+	return fmt.Errorf("planed setup has failed on the host: %w", result.Err())
+}
+
+// EnableLinger lets the services of the person's account run without a login. The account itself may lack the right to do so.
+func (h Host) EnableLinger(ctx context.Context) error {
+	_, err := hostshell.OutputOf(h.asRoot(ctx, `[ "$1" = 0 ] || loginctl enable-linger "$1"`, strconv.Itoa(h.Facts.UID)))
+	return err
+}
+
+// Finish deletes the invitation and the uploaded programs.
+func (h Host) Finish(ctx context.Context) error {
+	_, err := hostshell.OutputOf(h.asRoot(ctx, `enter; rm -f "$@"`, inviteFile, "planed", "depotd"))
+	return err
+}
+
+func isPin(s string) bool {
+	digits, found := strings.CutPrefix(s, "sha256:")
+	return found && len(digits) == 64 && strings.Trim(digits, "0123456789abcdef") == ""
+}

@@ -1,0 +1,131 @@
+package planehost
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/json"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// recordsDir is in the state directory, and has a file for each setup.
+const recordsDir = "setups"
+
+// Record is what this computer knows about a setup that it has begun.
+type Record struct {
+	ID       string `json:"id"`
+	URL      string `json:"url"`
+	DepotURL string `json:"depot_url"`
+	Pin      string `json:"ca_pin"`    // "" until planed setup has succeeded
+	KeysDir  string `json:"keys_dir"`  // "" until keys are about to move there
+	LoggedIn bool   `json:"logged_in"` // the login has its depot and its team, so planed setup never runs again
+}
+
+// OpenRecord returns the record of the host's plane, or a new one if the host has no plane. It refuses the plane of somebody else.
+func OpenRecord(stateDir string, s State) (*Record, error) {
+	if !s.HasPlane {
+		return &Record{ID: rand.Text()}, nil
+	}
+	r := new(Record)
+	if wire.CheckName(s.ID) == nil {
+		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, s.ID+".json"), r); err != nil {
+			return nil, err
+		}
+	}
+	if !r.owns(s) {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the host has a plane or a depot that this computer has not set up; nothing was changed").
+			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nfor a further computer of yours, see: fleet help team add-key")
+	}
+	return r, nil
+}
+
+func (r *Record) owns(s State) bool {
+	switch {
+	case r.ID == "":
+		return false
+	case r.LoggedIn: // the root may have been rotated since, and no step changes the plane any more
+		return true
+	case r.Pin == "": // somebody may have run planed setup by hand meanwhile
+		return !s.KeyHasLeft
+	}
+	return r.Pin == s.Pin
+}
+
+// Save stores the record.
+func (r *Record) Save(stateDir string) error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(stateDir, recordsDir), 0o700); err != nil {
+		return err
+	}
+	return cmp.Or(durable.SyncDir(stateDir), durable.WriteFile(filepath.Join(stateDir, recordsDir, r.ID+".json"), text, 0o600))
+}
+
+// KeysName returns a name for the directory of the plane's keys. A later plane on the same host gets another one.
+func (r *Record) KeysName() string {
+	host, _ := SplitURL(r.URL)
+	return host + "-" + strings.TrimPrefix(r.Pin, "sha256:")[:8]
+}
+
+// The ports that fleet proposes.
+const (
+	HTTPSPort      = 443
+	otherPlanePort = 8443
+	depotPort      = 8444
+)
+
+// ChooseURLs sets the record's URLs. Each is the given one, or else that of an earlier run, or else one with a free port. The given
+// URLs are "" or results of wire.PlaneURL.
+func (r *Record) ChooseURLs(plane, depot, hostName string, taken map[int]bool) (err error) {
+	firstFree := func(port, except int) int {
+		for taken[port] || port == except {
+			port++
+		}
+		return port
+	}
+	formerHost, _ := SplitURL(r.URL)
+	r.URL = cmp.Or(plane, r.URL)
+	if r.URL == "" {
+		port := HTTPSPort
+		if taken[port] {
+			port = firstFree(otherPlanePort, depotPort)
+		}
+		if r.URL, err = joinURL(hostName, port); err != nil {
+			return err
+		}
+	}
+	host, planePort := SplitURL(r.URL)
+	switch depotHost, port := SplitURL(r.DepotURL); {
+	case depot != "":
+		r.DepotURL = depot
+	case r.DepotURL == "":
+		r.DepotURL, err = joinURL(host, firstFree(depotPort, planePort))
+	case depotHost == formerHost: // it follows a corrected name
+		r.DepotURL, err = joinURL(host, port)
+	}
+	return err
+}
+
+func joinURL(host string, port int) (string, error) {
+	return wire.PlaneURL("https://" + strings.TrimSuffix(net.JoinHostPort(host, strconv.Itoa(port)), ":443"))
+}
+
+// SplitURL returns the host and the port of a server's URL.
+func SplitURL(server string) (host string, port int) {
+	u, err := url.Parse(server)
+	if err != nil {
+		return "", 0
+	}
+	port, _ = strconv.Atoi(u.Port())
+	return u.Hostname(), cmp.Or(port, HTTPSPort)
+}

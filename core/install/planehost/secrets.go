@@ -1,0 +1,111 @@
+package planehost
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+const (
+	rootKey     = "root.key"
+	recoveryKey = "fleet-recovery.key"
+	inviteFile  = "fleet.invite"
+	maxSecret   = 64 << 10 // bytes
+)
+
+// offerScript gives the files from $2 on to the account $1, and prints those that exist. It follows no link of the plane's account.
+const offerScript = `enter
+account=$1; shift
+if [ -e "$plane/root.key" ]; then
+  rm -f root.key
+  dd if="$plane/root.key" of=root.key iflag=nofollow,nonblock status=none
+fi
+for name; do
+  if [ -e "$name" ]; then chown "$account" "$name"; echo "$name"; fi
+done`
+
+// MoveKeys moves the root key and the recovery key into a private directory of this computer. It returns the names of those
+// that the host still had.
+func (h Host) MoveKeys(ctx context.Context, dir string) (moved []string, err error) {
+	offered, err := hostshell.OutputOf(h.asRoot(ctx, offerScript, strconv.Itoa(h.Facts.UID), rootKey, recoveryKey, inviteFile))
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{rootKey, recoveryKey} {
+		if !slices.Contains(strings.Fields(string(offered)), name) {
+			continue
+		}
+		key, err := h.read(ctx, name)
+		if err == nil {
+			err = storeKey(dir, name, key)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot store %s, so it stays on the host: %w", name, err)
+		}
+		moved = append(moved, name)
+	}
+	_, err = hostshell.OutputOf(h.asRoot(ctx, `enter; for name; do rm -f "$plane/$name" "$name"; done; sync "$plane" .`, moved...))
+	return moved, err
+}
+
+// storeKey returns nil only if the key is on the disk, in a file that no other account can read.
+func storeKey(dir, name string, key []byte) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	path := filepath.Join(dir, name)
+	if err := durable.CreateFile(path, key, 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	stored, err := durable.ReadPrivate(path, maxSecret)
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(stored, key) {
+		return fmt.Errorf("%s has another key", path)
+	}
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) { // each directory on the way may be new, if it is writable
+		if unix.Access(dir, unix.R_OK|unix.W_OK) != nil {
+			break
+		}
+		if err := durable.SyncDir(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Invitation returns the owner's invitation. It must follow MoveKeys.
+func (h Host) Invitation(ctx context.Context, r *Record) (invitation.Invitation, error) {
+	text, err := h.read(ctx, inviteFile)
+	if err != nil {
+		return invitation.Invitation{}, fmt.Errorf("cannot read the invitation: %w", err)
+	}
+	invite, err := invitation.Parse(text)
+	if s := invite.Servers; err == nil && (s == nil || s.Plane != r.URL || s.CAPin != r.Pin) {
+		err = errors.New("the host has the invitation of another plane")
+	}
+	return invite, err
+}
+
+func (h Host) read(ctx context.Context, name string) ([]byte, error) {
+	result, err := h.Account.Run(ctx, hostshell.Script{Body: `cat "$1"`, Args: []string{workDir + "/" + name}, MaxStdout: maxSecret})
+	text, err := hostshell.OutputOf(result, err)
+	if err == nil && (result.Truncated || len(text) == 0) {
+		return nil, errors.New("the file is empty or too long")
+	}
+	return text, err
+}
