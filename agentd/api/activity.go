@@ -57,14 +57,14 @@ func (s *Server) recordAttach(r *http.Request, id string) {
 }
 
 // recordCopy records the start of a copy, and returns the function that records its end.
-func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest) (ended func(copied bool)) {
-	a := operation(wire.ActivityCopy, "to", string(req.Path))
+func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest, path string, written *activity.Files) (ended func(copied bool)) {
+	a := operation(wire.ActivityCopy, "to", path)
 	if req.Op == wire.TreeSend {
 		a.Argv[0] = "from"
 	}
 	a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
 	s.Sessions.Activity.Add(r.Context(), a)
-	return func(copied bool) { s.Sessions.Activity.End(a.ID, time.Now(), activity.Result(copied), nil) }
+	return func(copied bool) { s.Sessions.Activity.EndCopy(a.ID, copied, written) }
 }
 
 func (s *Server) listActivity(w http.ResponseWriter, r *http.Request) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -79,7 +80,7 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 			if a.Order != "" {
 				text += " (order " + a.Order + ")"
 			}
-			g.Add(screen.Words(d.Label(), a.At.Local().Format(time.DateTime), personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text)...)
+			g.Add(screen.Words(d.Label(), a.At.Local().Format(time.DateTime), personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
 		}
 	}
 	if len(g.Rows) == 0 {
@@ -93,6 +94,27 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 		defer c.Notef("-v adds the IDs, and a pipe gets the whole commands")
 	}
 	return g.Write(screen.Of(c))
+}
+
+// fileWords lists the files that a copy has written below its target.
+func fileWords(a wire.Activity) string {
+	if len(a.Argv) == 0 {
+		return ""
+	}
+	target := a.Argv[len(a.Argv)-1]
+	var names []string
+	for _, file := range a.Files {
+		if file != target {
+			names = append(names, strings.TrimPrefix(file, target+"/"))
+		}
+	}
+	if a.MoreFiles > 0 {
+		names = append(names, fmt.Sprintf("%d more", a.MoreFiles))
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(names, ", ") + ")"
 }
 
 // personWords puts the mark of a claim first, because a narrow column loses its end.

@@ -55,6 +55,8 @@ func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
 			list.Activities[i].EndedAt = a.EndedAt
 			list.Activities[i].Result = a.Result
 			list.Activities[i].Exit = a.Exit
+			list.Activities[i].Files = a.Files
+			list.Activities[i].MoreFiles = a.MoreFiles
 			delete(open, a.ID)
 		case a.Kind != "" && !a.At.Before(since):
 			if a.Result == "" {

@@ -39,6 +39,8 @@ type ReceiveOptions struct {
 	// number of files and bytes written so far. Several goroutines call these functions.
 	Trouble  func(Problem)
 	Progress func(files, bytes int64)
+	// Written is called with the path of each file or link that the copy has changed, also by several goroutines.
+	Written func(path string)
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections (see AddLane).
 	WantsLanes func()
@@ -204,6 +206,9 @@ func (r *Receiver) tidy() {
 	for _, f := range r.files {
 		f.dropped = f.dropped || full
 		f.leave()
+		if f.inPlace && f.written > 0 {
+			r.wrote(f.dir, f.to)
+		}
 	}
 	for id, d := range r.dirs {
 		if id != 0 && d.fd != r.dst.dir && d.fd != nil {
@@ -326,6 +331,13 @@ func (r *Receiver) handle(t Type, p []byte) error {
 func (r *Receiver) trouble(p Problem) {
 	if r.o.Trouble != nil {
 		r.o.Trouble(p)
+	}
+}
+
+// wrote passes an entry to the ReceiveOptions.Written callback.
+func (r *Receiver) wrote(d *inDir, name string) {
+	if r.o.Written != nil {
+		r.o.Written(pathOf(d, name))
 	}
 }
 

@@ -234,6 +234,7 @@ func (r *Receiver) symlink(p []byte) error {
 	if err := placeSymlink(d.fd, name, f.target, f.mtime); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
+	r.wrote(d, name)
 	r.mu.Lock()
 	r.result.Links++
 	r.mu.Unlock()
@@ -328,6 +329,8 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	if err != nil {
 		err = r.fail(pathOf(j.d, j.name), r.suggestInPlace(j.d, j.name, err))
 		size = -1
+	} else {
+		r.wrote(j.d, j.name)
 	}
 	r.mu.Lock()
 	if size >= 0 {

@@ -490,6 +490,9 @@ func (r *Receiver) settle(f *inFile) error {
 		f.leave()
 		err = r.suggestInPlace(f.dir, f.to, err)
 	}
+	if !f.dropped || (f.inPlace && f.written > 0) {
+		r.wrote(f.dir, f.to)
+	}
 	r.mu.Lock()
 	delete(r.files, f.id)
 	if err == nil && !f.dropped {
