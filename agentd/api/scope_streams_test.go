@@ -468,7 +468,7 @@ func TestTokenOfRemovedWorkspaceOpensNothing(t *testing.T) { // R31
 	a := newScopeTest(t)
 	client := a.serve()
 	c := client(a.mine)
-	if _, err := a.s.Workspaces.Remove(t.Context(), "mine", nil, func() (int, error) { return 0, nil }, func() error { return nil }); err != nil {
+	if _, err := a.s.Workspaces.Remove(t.Context(), "mine", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

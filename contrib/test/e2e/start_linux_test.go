@@ -106,8 +106,8 @@ func (r *guideReader) carry(file string, from, to *lab.Host, account string) {
 	}
 }
 
-// logsIn takes the first two steps of start.md. The laptop knows each host as NAME.example.net.
-func (r *guideReader) logsIn(hosts map[string]*lab.Host) {
+// namedServer starts the host fleet.example.org. The laptop knows each host as NAME.example.net.
+func (r *guideReader) namedServer(hosts map[string]*lab.Host) *lab.Host {
 	server := r.freshServer(lab.HostSpec{From: append(slices.Sorted(maps.Keys(hosts)), "laptop")})
 	for _, h := range append(slices.Collect(maps.Values(hosts)), server, r.laptop) {
 		r.sh(h, "root", fmt.Sprintf("echo %s fleet.example.org >>/etc/hosts", server.Addr()))
@@ -115,9 +115,15 @@ func (r *guideReader) logsIn(hosts map[string]*lab.Host) {
 	for name, h := range hosts {
 		r.sh(r.laptop, "root", fmt.Sprintf("echo %s %s.example.net >>/etc/hosts", h.Addr(), name))
 	}
-	r.typesOn(server, "root", r.script("start", "1. Set up the server"))
+	return server
+}
+
+// logsIn sets up the server by hand, as in plane.md.
+func (r *guideReader) logsIn(hosts map[string]*lab.Host) {
+	server := r.namedServer(hosts)
+	r.typesOn(server, "root", r.script("plane", "Install as a service"))
 	r.carry("fleet.invite", server, r.laptop, "dana")
-	r.types("start", "2. Log in")
+	r.types("plane", "Log in with the invitation")
 }
 
 // authorize lets an account of the laptop log in to the same account of a host.
@@ -125,19 +131,21 @@ func (r *guideReader) authorize(h *lab.Host, account string) {
 	r.sh(h, account, "echo "+quote(r.sh(r.laptop, account, "cat ~/.ssh/id_ed25519.pub"))+" >>~/.ssh/authorized_keys")
 }
 
-// newBoxReader returns a reader who has logged in, and a host that her SSH reaches.
-func newBoxReader(t *testing.T) (*guideReader, *lab.Host) {
-	r := newGuideReader(t)
-	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}})
-	r.logsIn(map[string]*lab.Host{"box": box})
-	r.authorize(box, "dana")
-	r.answer("dana@box.example.net", "dana@box.example.net --fingerprint "+r.fingerprint(box))
-	return r, box
-}
+const newSSHKey = "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519"
 
 func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
-	r, _ := newBoxReader(t)
+	r := newGuideReader(t)
+	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}})
+	server := r.namedServer(map[string]*lab.Host{"box": box})
+	r.sh(r.laptop, "dana", newSSHKey)
+	r.authorize(box, "dana")
+	r.authorize(server, "dana")
+	r.allowSudo(server)
+	r.answer("dana@box.example.net", "dana@box.example.net --fingerprint "+r.fingerprint(box))
+	r.answer("fleet setup", "fleet setup --yes --fingerprint "+r.fingerprint(server))
+	r.types("start", "1. Set up the server", "logged in to https://fleet.example.org as dana")
+	r.sh(server, "root", "test ! -e /usr/local/bin/planed")
 	r.types("start", "3. Add a machine")
 	r.types("start", "4. Run a command", "Linux")
 }

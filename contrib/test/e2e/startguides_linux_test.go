@@ -3,7 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -115,32 +114,4 @@ func TestDevicesGuideWorks(t *testing.T) {
 	r.types("devices", "Give each site its own rules")
 	r.types("devices", "Answer a support call", "fleet.freeze=till")
 	r.sh(r.laptop, "dana", "grep 'Welcome back' ~/index.html")
-}
-
-func TestBoxGuideWorks(t *testing.T) {
-	t.Parallel()
-	r, box := newBoxReader(t)
-	r.typesOn(box, "dana", `git init -q web.git; cd web.git
-printf '#!/bin/sh\ncat ~/.config/tool/auth.json; echo\nexec systemd-socket-activate -l 127.0.0.1:3000 -a --inetd echo served\n' >long-job
-chmod +x long-job; git add .; git -c user.name=dana -c user.email=dana@example.org commit -qm job; git clone -q . ../api.git`)
-	r.typesOn(r.laptop, "dana", `mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
-	r.answer("https://git.example.org", "file:///home/dana")
-
-	r.types("box", "Test the host, and install")
-	r.types("box", "Make a workspace")
-	r.types("box", "Copy a tool's credentials")
-	r.answer("SESSION", regexp.MustCompile(`\bs_\w+`).FindString(r.types("box", "Start a long job")))
-	r.typesOn(r.laptop, "dana", "fleet mux stop") // the laptop is closed
-	for _, heading := range []string{"Attach again", "Forward its port"} {
-		r.typesOn(r.laptop, "dana", "exec >>seen 2>&1 </dev/null\n"+r.script("box", heading)+" &")
-	}
-	r.poll("the job's output and its port", func() error {
-		seen := r.sh(r.laptop, "dana", "cat ~/seen; bash -c 'head -n 1 </dev/tcp/127.0.0.1/3000' || true")
-		if !strings.Contains(seen, "t0ken") || !strings.HasSuffix(strings.TrimSpace(seen), "\nserved") {
-			return errors.New(seen)
-		}
-		return nil
-	})
-	r.types("box", "Clean up")
-	r.nothing(box, "dana", "find ~ -name auth.json -o -name fix-login -o -name agentd")
 }

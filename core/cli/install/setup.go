@@ -19,11 +19,10 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 )
 
-// SchemaSetup is the schema of SetupResult.
-const SchemaSetup = "fleet.setup/v1"
+const schemaSetup = "fleet.setup/v1"
 
-// SetupResult is the output of fleet setup.
-type SetupResult struct {
+// setupDoc is the output of fleet setup.
+type setupDoc struct {
 	Schema   string `json:"schema"`
 	URL      string `json:"url"`
 	DepotURL string `json:"depot_url"`
@@ -109,7 +108,7 @@ func (opts *setupOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	if err := s.prepareServer(ctx, e, request); err != nil {
 		return err
 	}
-	result := SetupResult{Schema: SchemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir}
+	result := setupDoc{Schema: schemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir}
 	next := "To add a machine: fleet install HOST --name NAME"
 	if request.Name != "" {
 		var installed *wire.Install

@@ -85,7 +85,6 @@ func greet(ctx context.Context, c *command.Call) error {
 You are not logged in.
 
   set up a server:  fleet setup USER@HOST
-  log in to it:     fleet login --invite-file fleet.invite
   or join a team:   fleet login --invite-file FILE
 
 `)

@@ -207,3 +207,15 @@ func SimilarNames(word string, exists func(name string) bool) (names []string) {
 	}
 	return names
 }
+
+// IsList reports whether the plane may compress its answer to a request. These answers can be long, and have no secret, which
+// their compressed size could reveal.
+func IsList(method, path string) bool {
+	switch path {
+	case PathMachines, PathNames, PathLabels, PathOverview, PathOrders, PathBatches, PathReleases, PathAudit:
+		return method == "GET"
+	case PathResolve, PathEvents, PathOrderSupport, PathBatchLookup:
+		return method == "POST"
+	}
+	return false
+}

@@ -1,0 +1,76 @@
+package e2e
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// privateRepository has a branch develop, with a job and a submodule.
+const privateRepository = `git config --global user.name mo; git config --global user.email mo@example.org
+git init -q lib.git; cd lib.git; touch code; git add .; git commit -qm lib; cd ..
+git init -q -b main web.git; cd web.git; git commit -q --allow-empty -m first; git checkout -qb develop
+printf '#!/bin/sh\ncat ~/.config/tool/auth.json; echo\nexec systemd-socket-activate -l 127.0.0.1:3000 -a --inetd echo served\n' >long-job
+chmod +x long-job; git -c protocol.file.allow=always submodule -q add ../lib.git lib; git add .; git commit -qm job; git checkout -q main`
+
+func TestBoxGuideWorks(t *testing.T) {
+	t.Parallel()
+	r := newGuideReader(t)
+	desk := r.host(lab.HostSpec{Name: "desk"})
+	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop", "desk"}, Accounts: []lab.Account{{Name: "dana", NoLinger: true}, {Name: "git"}}})
+	onLaptop := func(script string) string {
+		return r.typesOn(r.laptop, "dana", "export SSH_AUTH_SOCK=~/agent\n"+script)
+	}
+	onLaptop(newSSHKey + `; ssh-agent -a ~/agent >/dev/null; ssh-add; ssh-keyscan -H -T 120 ` + box.Addr() + ` >.ssh/known_hosts
+mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
+	r.authorize(box, "dana")
+	r.allowSudo(box)
+	r.sh(box, "root", "cat ~dana/.ssh/authorized_keys >>~git/.ssh/authorized_keys")
+	r.typesOn(box, "git", privateRepository)
+	r.answer("203.0.113.7", box.Addr()+" --yes --trust known_hosts")
+	r.answer("git.example.org", box.Addr())
+
+	first := strings.Split(r.script("box", "From a bare box to a task"), "\n")
+	onLaptop(first[0])
+	onLaptop(strings.TrimSuffix(first[1], " -A") + " 2>&1 | grep 'with -A'")
+	onLaptop(first[1] + " 2>said; grep 'created the branch fix from develop' said")
+	onLaptop("echo 'test -e lib/code && git branch --show-current >forgotten; exit' | " + first[2])
+
+	r.typesOn(box, "dana", `mkdir -p .local/bin; ln -s /bin/cat .local/bin/tool; echo 'PATH=~/.local/bin:$PATH' >>.profile`)
+	onLaptop(`fleet exec box -w fix -- tool forgotten 2>&1 | tail -n 1 | sh | grep -x fix`)
+
+	r.types("box", "Copy a tool's credentials")
+	r.answer("SESSION", strings.TrimSpace(r.types("box", "Start a long job")))
+	onLaptop("fleet mux stop") // the laptop is closed
+	for _, heading := range []string{"Attach again", "Forward its port"} {
+		onLaptop("exec >>seen 2>&1 </dev/null\n" + r.script("box", heading) + " &")
+	}
+	r.poll("the job's output and its port", func() error {
+		seen := r.sh(r.laptop, "dana", "cat ~/seen; bash -c 'head -n 1 </dev/tcp/127.0.0.1/3000' || true")
+		if !strings.Contains(seen, "t0ken") || !strings.HasSuffix(strings.TrimSpace(seen), "\nserved") {
+			return errors.New(seen)
+		}
+		return nil
+	})
+
+	r.sh(desk, "root", "systemctl disable --now ssh")
+	admit, join, _ := strings.Cut(r.script("box", "Add a desktop behind NAT"), "\nsh ")
+	onLaptop(admit)
+	r.carry("fleet-join.sh", r.laptop, desk, "dana")
+	r.carry("desk.admission", r.laptop, desk, "dana")
+	r.typesOn(desk, "dana", "sh "+join)
+	r.types("box", "Use an editor over SSH", "desk\n")
+	onLaptop(strings.Replace(first[1], " box ", " desk --via-depot --root /home/dana ", 1))
+	onLaptop("echo get fix/long-job | sftp -b - desk; echo new | ssh desk 'cat >fix/new'")
+	onLaptop(`export FLEET_VIA_DEPOT=1; fleet workspace rm desk fix; fleet workspace ls desk 2>&1 | sed -n 's/^To delete them now: //p' | sh -e`)
+	r.nothing(desk, "dana", "find ~ -name long-job")
+
+	r.types("box", "Clean up", "1 uncommitted file")
+	onLaptop(first[1] + "; fleet exec box -w fix -- touch unwanted; fleet workspace rm box fix --yes")
+	onLaptop("fleet install dana@" + box.Addr() + " --name box --replace --yes; fleet workspace ls box 2>&1 | grep fix@")
+	kept := onLaptop(`fleet uninstall box 2>&1 | sed -n 's/.*warning: .* until you delete it: //p'`)
+	r.sh(box, "dana", "grep -x fix "+strings.TrimSpace(kept)+"/forgotten")
+	r.nothing(box, "dana", "find ~ -name auth.json -o -name unwanted -o -name agentd")
+}

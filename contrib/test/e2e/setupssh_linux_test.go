@@ -1,0 +1,117 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// killAfter kills fleet when it has printed a line with these words. fleet may also succeed before that.
+func (w *world) killAfter(words string, args ...string) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
+	defer cancel()
+	c := w.cmd(ctx, "fleet", args...)
+	out, err := c.StdoutPipe()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	c.Stderr = c.Stdout
+	if err := c.Start(); err != nil {
+		w.t.Fatal(err)
+	}
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		w.t.Log(lines.Text())
+		if strings.Contains(lines.Text(), words) {
+			c.Process.Kill()
+			c.Wait()
+			return
+		}
+	}
+	if err := c.Wait(); err != nil {
+		w.t.Fatalf("fleet has failed before %q: %v", words, err)
+	}
+}
+
+func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	h := w.sudoHost(lab.HostSpec{}, "log_output, !compress_io")
+	w = w.withAskpass(sudoPassword)
+	login := []string{"-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h), "--name", "box"}
+	setup := func(more ...string) []string {
+		return slices.Concat([]string{"setup", "mo@" + h.Addr(), "--yes"}, login, more)
+	}
+	url := "https://" + h.Addr()
+
+	w.sh(h, "root", "systemd-run --socket-property=ListenStream=443 true; chmod g+w /usr/local/bin")
+	w.fails(9, `can change "/usr/local/bin"`, setup()...)
+	w.sh(h, "root", "chmod g-w /usr/local/bin")
+	w.fails(9, "--url "+url+":8443", setup("--url", url)...)
+	w.fails(9, "because port 443 is taken", append([]string{"setup", "dana@" + h.Addr()}, login...)...)
+	w.sh(h, "root", "test ! -e /var/lib/fleet-setup")
+
+	// The first runs end during the upload, while planed starts the plane, and when this computer cannot store a key.
+	w.killAfter("uploading", setup()...)
+	starting := w.cmd(t.Context(), "fleet", setup("--keys-dir", "/dev/null/keys")...)
+	if err := starting.Start(); err != nil {
+		t.Fatal(err)
+	}
+	w.poll("the plane's data", func() error {
+		_, err := os.Stat(h.Root() + "/var/lib/fleet/plane.json")
+		return err
+	})
+	starting.Process.Kill()
+	starting.Wait()
+	w.fails(1, "so it stays on the host", setup("--keys-dir", "/dev/null/keys")...)
+	keys := w.sh(h, "root", "cat /var/lib/fleet/root.key /var/lib/fleet-setup/fleet-recovery.key")
+
+	stranger := *w
+	stranger.env = append([]string{"HOME=" + t.TempDir()}, w.env[1:]...)
+	stranger.fails(9, "that this computer has not set up", setup()...)
+
+	w.sh(h, "root", `nft 'add table inet wall; add chain inet wall in { type filter hook input priority 0; }; add rule inet wall in iif != lo tcp dport 8444 reject with tcp reset'`)
+	w.fails(7, "cannot reach its TCP port 8444:", setup("--url", url+":9443")...)
+	w.sh(h, "root", "nft delete table inet wall")
+	for _, step := range []string{"logged in to", "using the depot", "your team is in", "admit ", "credential "} {
+		w.killAfter(step, setup()...)
+	}
+	w.shows(`"url": "`+url+`:9443"`, setup("--json")...)
+	w.fails(9, "which are in use", setup("--url", url+":8443")...)
+	w.shows("mo", "run", "box", "--", "id", "-un")
+	if machines := w.must("fleet", "ls", "--jsonl"); strings.Count(machines, "\n") != 1 {
+		t.Errorf("want one machine, got %s", machines)
+	}
+	if stored := readMatching(t, w.dir+"/home/fleet-keys/*/root.key") + readMatching(t, w.dir+"/home/fleet-keys/*/fleet-recovery.key"); stored != keys {
+		t.Error("this computer does not have the server's keys")
+	}
+	w.sh(h, "root", "test -d /var/log/sudo-io")
+	w.nothing(h, "root", "find /var/lib/fleet* /home -name root.key -o -name fleet-recovery.key -o -name fleet.invite; grep -rlE 'PRIVATE KEY|SECRET-KEY' /var/log/sudo-io")
+
+	t.Run("a repeated copy", func(t *testing.T) { w.as(t).checkRepeatedCopy(h) })
+}
+
+// checkRepeatedCopy repeats a copy that has failed, in each direction.
+func (w *world) checkRepeatedCopy(h *lab.Host) {
+	const tree = "mkdir site; head -c 300000 /dev/urandom >site/large; echo 123 >site/small; mkfifo site/fifo"
+	w.sh(h, "mo", "cd; "+tree)
+	w.sys("sh", "-c", "cd "+w.dir+"; "+tree)
+	copies := [][2]string{{w.dir + "/site", "box:up"}, {"box:site", w.dir + "/down"}, {"box:site", "box:across"}}
+	for _, c := range copies {
+		w.fails(3, "not copied", "cp", "-r", c[0], c[1])
+	}
+	w.sh(h, "mo", "rm ~/site/fifo")
+	w.sys("rm", w.dir+"/site/fifo")
+	for _, c := range copies {
+		w.shows(`"kept_bytes": 300004`, "cp", "-r", "--json", c[0], c[1])
+	}
+	w.sh(h, "mo", "cd; diff -r site across && test ! -e up/site")
+	w.must("fleet", "cp", "-r", "box:site", "box:across")
+	w.sh(h, "mo", "cd; diff -r site across/site")
+	w.shows("to /home/mo/across/site (\nsmall", "sessions", "box", "--since", "1h")
+}
