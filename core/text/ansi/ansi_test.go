@@ -1,0 +1,82 @@
+package ansi
+
+import (
+	"strings"
+	"testing"
+)
+
+func scanned(output string) *Tracker {
+	t := new(Tracker)
+	t.Scan([]byte(output))
+	return t
+}
+
+func TestModesAreSetAndReset(t *testing.T) {
+	for name, c := range map[string]struct{ output, set, reset string }{
+		"colors":                {"^[31mred^[2J^[s^[u", "", ""},
+		"program has ended":     {"^[?1049h^[>1u^[<u^[?1049l", "", ""},
+		"full reset":            {"^[?25l^c", "", ""},
+		"queries":               {"^[?u^[?4m^[>q^[?2004$p", "", ""},
+		"editor":                {"^[?1049;2004h^[?25l^=", "^[?1049h^[?25l^[?2004h^=", "^[?1049l^[?25h^[?2004l^>^[m"},
+		"last mouse mode":       {"^[?1003h^[?1000h", "^[?1000h", "^[?1000l^>^[m"},
+		"modifyOtherKeys":       {"^[>4;2m", "^[>4;2m", "^[>4m^>^[m"},
+		"kitty without a push":  {"^[=5u^[=2;2u^[=1;3u", "^[=6u", "^[=0u^>^[m"},
+		"kitty on both screens": {"^[>1u^[?1049h^[>3u^[>7u", "^[>1u^[?1049h^[>3u^[>7u", "^[<2u^[?1049l^[<1u^>^[m"},
+		"margins and cursor":    {"^[1;9r^[5 q", "^[5 q", "^7^[r^8^[0 q^>^[m"},
+	} {
+		modes := scanned(strings.ReplaceAll(c.output, "^", "\x1b")).Modes
+		got := strings.ReplaceAll(string(modes.Set())+" and "+string(modes.Reset()), "\x1b", "^")
+		if want := c.set + " and " + c.reset; got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+}
+
+func TestTitlesAndAlerts(t *testing.T) {
+	for output, want := range map[string][2]string{
+		"done\a":                           {"", Bell},
+		"\x1b]0;api\a":                     {"api", ""},
+		"\x1b]2;a;b\x1b\\":                 {"a;b", ""},
+		"\x1b]9;May I?\a\a":                {"", "May I?"},
+		"\x1b]9;4;1;50\a":                  {"", ""},
+		"\x1b]777;notify;Build;done\x1b\\": {"", "Build: done"},
+		"\x1b]777;precmd\a":                {"", ""},
+	} {
+		if got := scanned(output); [2]string{got.Title, got.Alert} != want {
+			t.Errorf("%q: got %q and %q, want %q", output, got.Title, got.Alert, want)
+		}
+	}
+}
+
+func TestReportsAreNotTyped(t *testing.T) {
+	for input, want := range map[string]bool{
+		"a": true, "\x1b": true, "\x1b[A": true, "\x1b[97;5u": true, "\x1b[200~text": true,
+		"": false, "\x1b[O": false, "\x1b[3;1R": false, "\x1b[?1u": false, "\x1b]11;rgb:0/0/0\a": false, "\x1b[97;1:3u": false,
+	} {
+		if IsTyped([]byte(input)) != want {
+			t.Errorf("%q: want %t", input, want)
+		}
+	}
+}
+
+// FuzzTracker checks the package's invariant.
+func FuzzTracker(f *testing.F) {
+	for _, s := range []string{"", "\x1b[?1049;1000h\x1b[?25l", "\x1b[?1049h\x1b[?1049l", "\x1b[?2004h\x1b[?10", "\x1b[>7u\x1b[>4;2m\x1b]0;"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, output string) {
+		IsTyped([]byte(output))
+		var split Tracker
+		for _, b := range []byte(output) {
+			split.Scan([]byte{b})
+		}
+		modes := split.Modes
+		if left := scanned(output + string(modes.Reset())).Modes; left != (Modes{}) {
+			t.Errorf("a reset leaves %+v", left)
+		}
+		modes.margins = false
+		if got := scanned(string(modes.Set())).Modes; got != modes || len(split.sequence) > maxSequence {
+			t.Errorf("got %+v, want %+v", got, modes)
+		}
+	})
+}

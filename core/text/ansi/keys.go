@@ -1,0 +1,104 @@
+package ansi
+
+import (
+	"slices"
+	"strings"
+)
+
+// Key is the character that a key sends on a plain terminal, or one of the constants below.
+type Key rune
+
+// Input that is not a character.
+const (
+	OtherKey Key = -1 - iota // such as an arrow, or a letter with Alt
+	NoKey                    // a report of the terminal, the release of a key, or a modifier alone
+	PasteStart
+	PasteEnd
+)
+
+// Numbers of kitty's keyboard protocol. modifyOtherKeys has the same modifiers.
+const (
+	shift   = 1
+	control = 4
+	locks   = 64 | 128
+
+	released      = 3
+	keypadEnter   = 57414
+	firstModifier = 57441
+	lastModifier  = 57454
+)
+
+// KeyOf decodes one complete control sequence of a terminal's input, from ESC [ to its final byte.
+func KeyOf(sequence []byte) Key {
+	final := sequence[len(sequence)-1]
+	parameters := string(sequence[2 : len(sequence)-1])
+	at := func(field, part int) int { return number(nth(nth(parameters, ";", field), ":", part)) }
+	code := at(0, 0)
+	modifiers := max(at(1, 0)-1, 0) &^ locks
+	isReport := strings.IndexByte("IORcnty", final) >= 0 || strings.ContainsAny(parameters, "?>")
+	switch {
+	case isReport, at(1, 1) == released:
+		return NoKey
+	case final == '~' && code == 200:
+		return PasteStart
+	case final == '~' && code == 201:
+		return PasteEnd
+	case final == '~' && code == 27:
+		return withModifiers(at(2, 0), modifiers)
+	case final != 'u':
+		return OtherKey
+	case code >= firstModifier && code <= lastModifier:
+		return NoKey
+	case at(2, 0) != 0: // the text that the key has produced
+		return Key(at(2, 0))
+	case code == keypadEnter:
+		code = '\r'
+	case modifiers&shift != 0 && at(0, 1) != 0:
+		code = at(0, 1)
+	case modifiers == shift && code == '`': // the terminal does not name the shifted key, so assume the US layout
+		code = '~'
+	case modifiers&shift != 0:
+		return OtherKey
+	case modifiers == control && code > '~': // the key's place in the US layout
+		code = at(0, 2)
+	}
+	return withModifiers(code, modifiers)
+}
+
+func withModifiers(code, modifiers int) Key {
+	switch modifiers &^ shift {
+	case 0:
+		return Key(code)
+	case control:
+		return Control(rune(code))
+	}
+	return OtherKey
+}
+
+// Control returns the key that is Ctrl with a character, or OtherKey if ASCII has no such control character.
+func Control(char rune) Key {
+	if (char >= '@' && char <= '_') || (char >= 'a' && char <= 'z') {
+		return Key(char & 0x1f)
+	}
+	return OtherKey
+}
+
+func nth(list, separator string, n int) string {
+	for range n {
+		_, list, _ = strings.Cut(list, separator)
+	}
+	item, _, _ := strings.Cut(list, separator)
+	return item
+}
+
+// IsTyped reports whether a piece of input begins with an action of a person, and not with a report of the terminal.
+func IsTyped(input []byte) bool {
+	if len(input) < 3 || input[0] != Escape {
+		return len(input) > 0
+	}
+	if input[1] != '[' {
+		return strings.IndexByte("]P_", input[1]) < 0
+	}
+	final := slices.IndexFunc(input[2:], func(b byte) bool { return b >= '@' })
+	return final >= 0 && KeyOf(input[:2+final+1]) != NoKey
+}

@@ -1,0 +1,137 @@
+// Package ansi reads the escape sequences between a program and its terminal: modes, titles and alerts in the output,
+// and keys in the input. The sources are ECMA-48, "XTerm Control Sequences" and kitty's keyboard protocol.
+//
+// The invariant: after any output, Modes.Reset takes a terminal to its default modes, and Modes.Set takes it back.
+// It does not matter how the output is split into writes, and a Tracker's memory is bounded.
+//
+// The package is not a terminal emulator. It knows neither the cursor's position nor the text on the screen.
+package ansi
+
+import (
+	"bytes"
+	"cmp"
+	"strconv"
+	"strings"
+)
+
+// Control characters.
+const (
+	Escape = 0x1b
+	// Cancel makes a terminal drop an incomplete escape sequence.
+	Cancel = 0x18
+
+	bell       = 0x07
+	substitute = 0x1a
+)
+
+// maxSequence is how many bytes of a sequence a Tracker keeps. It cuts longer titles and notifications.
+const maxSequence = 256
+
+// Bell is the Tracker.Alert for a bell.
+const Bell = "bell"
+
+type parserState uint8
+
+const (
+	inText parserState = iota
+	afterEscape
+	inControl // after ESC [
+	inCommand // after ESC ]
+	inString  // in any other control string, such as an image
+)
+
+// Tracker follows a program's output. The zero value is ready. It is not safe for concurrent use.
+type Tracker struct {
+	Modes Modes
+	Title string
+	// Alert is the text of the last desktop notification, or else Bell after a bell. The caller clears it.
+	Alert string
+
+	state    parserState
+	sequence []byte // without its introducer
+}
+
+// InSequence reports whether the output so far ends inside an escape sequence.
+func (t *Tracker) InSequence() bool { return t.state != inText }
+
+// Scan reads the next piece of output.
+func (t *Tracker) Scan(output []byte) {
+	if t.state == inText && bytes.IndexByte(output, Escape) < 0 && bytes.IndexByte(output, bell) < 0 {
+		return
+	}
+	for _, b := range output {
+		if t.state != inText || b < ' ' {
+			t.scanByte(b)
+		}
+	}
+}
+
+func (t *Tracker) scanByte(b byte) {
+	switch {
+	case b == Escape:
+		t.endString()
+		t.state = afterEscape
+		t.sequence = t.sequence[:0]
+	case b == Cancel, b == substitute:
+		t.state = inText
+	case b == bell && (t.state == inCommand || t.state == inString):
+		t.endString()
+		t.state = inText
+	case b == bell:
+		t.Alert = cmp.Or(t.Alert, Bell)
+	case b < ' ':
+	case t.state == afterEscape && b >= '0':
+		t.endEscape(b)
+	case t.state == inControl && b >= '@':
+		t.state = inText
+		if len(t.sequence) < maxSequence {
+			t.Modes.apply(t.sequence, b)
+		}
+	case len(t.sequence) < maxSequence:
+		t.sequence = append(t.sequence, b)
+	}
+}
+
+func (t *Tracker) endEscape(final byte) {
+	t.state = inText
+	if len(t.sequence) > 0 { // such as the choice of a character set
+		return
+	}
+	switch final {
+	case '[':
+		t.state = inControl
+	case ']':
+		t.state = inCommand
+	case 'P', '_', '^', 'X':
+		t.state = inString
+	case '=', '>':
+		t.Modes.keypad = final == '='
+	case 'c':
+		t.Modes = Modes{}
+	}
+}
+
+func (t *Tracker) endString() {
+	if t.state != inCommand {
+		return
+	}
+	code, text, _ := strings.Cut(strings.ToValidUTF8(string(t.sequence), ""), ";")
+	first, rest, _ := strings.Cut(text, ";")
+	switch {
+	case code == "0", code == "2":
+		t.Title = text
+	case code == "9" && number(first) == 0: // a number selects another function, such as a progress bar
+		t.Alert = cmp.Or(text, Bell)
+	case code == "777" && first == "notify":
+		t.Alert = cmp.Or(strings.Replace(rest, ";", ": ", 1), Bell)
+	}
+}
+
+// number returns the value of a parameter, or 0 if it is missing or invalid.
+func number(parameter string) int {
+	n, err := strconv.ParseUint(parameter, 10, 24)
+	if err != nil {
+		return 0
+	}
+	return int(n)
+}
