@@ -31,7 +31,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 			own = append(own, visible(r, one))
 		}
 	}
-	return answer(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own})
+	return answer(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own, HasNames: true})
 }
 
 // visible returns the part of a session that the caller may see. It hides the command's arguments from
@@ -167,6 +167,8 @@ func sessionError(err error) error {
 		return refuse(http.StatusNotFound, wire.CodeNotFound, err.Error())
 	case errors.Is(err, session.ErrEnded):
 		return refuse(http.StatusConflict, wire.CodeConflict, err.Error())
+	case errors.Is(err, session.ErrNameTaken):
+		return refuse(http.StatusConflict, wire.CodeExists, err.Error())
 	case errors.Is(err, session.ErrTooMany):
 		return refuse(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
 	case errors.Is(err, session.ErrUnclear):

@@ -63,7 +63,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 	}
 }
 
-// If a command does not read its input, the client stops sending once frame.Window bytes are unacknowledged.
+// If a command does not read its input, the client stops sending once frame.MaxWindow bytes are unacknowledged.
 func TestUnreadInputIsLimited(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)

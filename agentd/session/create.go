@@ -69,12 +69,21 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if _, err := os.Lstat(m.dirOf(id)); err == nil { // another request has just created it
 		return id, nil
 	}
+	if req.Name != "" {
+		m.naming.Lock()
+		defer m.naming.Unlock()
+		if err := m.checkNameIsFree(ctx, req.Name); err != nil {
+			return "", err
+		}
+	}
 	if err := m.admit(id, o, req.BesideOrder, others); err != nil {
 		return "", err
 	}
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting, By: activity.ActorOf(ctx)}
+	rec.Name = req.Name
+	rec.HangUp = req.HangUp
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	rec.files = map[string][]byte{shim.UploadFile: o.Upload, shim.CarryFile: o.Carry}
 	cfg.Input, cfg.Script = o.Input, o.Script

@@ -35,12 +35,15 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	ended := make(map[string]*exited, len(ids))
 	out := make([]wire.Session, len(ids))
 	machine := m.Machine()
+	caller := m.caller(ctx)
 	var wg sync.WaitGroup
 	gate := make(chan struct{}, maxQueries)
 	for i, id := range ids {
 		if e := m.describeExited(ctx, id, before[id]); e != nil {
 			ended[id], out[i] = e, e.session
 			out[i].Machine = machine // the cached machine ID is stale if the machine was admitted again
+			out[i].Own = isOwn(&e.session, caller)
+			out[i].Unread = e.session.Unread && m.isUnread(id)
 			continue
 		}
 		gate <- struct{}{}

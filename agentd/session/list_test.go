@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/agentd/activity"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -48,4 +49,18 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("after the session was deleted", "")
+}
+
+func TestNameBelongsToOnePerson(t *testing.T) {
+	m := &Manager{Dir: t.TempDir(), Run: t.TempDir(), Machine: func() string { return "" }}
+	id := wire.NewSessionID()
+	m.reserve(id)
+	if _, err := m.makeDirIn(m.Dir, record{ID: id, Name: "api", By: wire.Actor{Name: "dana"}}); err != nil {
+		t.Fatal(err)
+	}
+	for person, want := range map[string]error{"dana": ErrNameTaken, "mo": nil, "": nil} {
+		if err := m.checkNameIsFree(activity.WithActor(t.Context(), wire.Actor{Name: person}), "api"); err != want {
+			t.Errorf("%q: got %v, want %v", person, err, want)
+		}
+	}
 }

@@ -46,7 +46,7 @@ const (
 	maxLimit     = 4 << 30
 	maxRunning   = 256
 
-	// Retention limits for ended sessions: count, age, and total size in bytes.
+	// Retention limits for ended sessions: count for each rank, age, and total size in bytes.
 	keepEnded = 100
 	keepAge   = 7 * 24 * time.Hour
 	keepBytes = 512 << 20
@@ -86,7 +86,8 @@ type Manager struct {
 	limits     login.Limits
 	exited     atomic.Pointer[map[string]*exited] // List's cache of ended sessions, by ID; copy-on-write
 
-	terminating sync.Map // its keys are the IDs of the sessions that Terminate is ending
+	naming      sync.Mutex // held while a session with a name starts
+	terminating sync.Map   // its keys are the IDs of the sessions that Terminate is ending
 
 	findCgroups sync.Once
 	cgroups     string // see cgroupParent
@@ -117,6 +118,8 @@ type record struct {
 	Alone           bool       `json:"alone,omitempty"` // see Order.Alone
 	Meeting         *Meeting   `json:"meeting,omitempty"`
 	By              wire.Actor `json:"by,omitzero"`
+	Name            string     `json:"name,omitempty"`
+	HangUp          bool       `json:"hang_up,omitempty"`
 
 	files map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
@@ -126,6 +129,7 @@ var (
 	ErrNotFound  = errors.New("no such session")
 	ErrUnclear   = errors.New("cannot tell whether the session host is alive")
 	ErrEnded     = errors.New("the session has ended")
+	ErrNameTaken = errors.New("you already have a running session with this name")
 	ErrBadSignal = errors.New("bad signal")
 	ErrTooMany   = fmt.Errorf("too many running sessions (limit %d)", maxRunning)
 )
@@ -158,6 +162,8 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	s := m.describe(ctx, r)
 	o := m.Outcome(id)
 	s.CutOff, s.Survivors = o.CutOff, o.Survivors && s.State == wire.SessionRunning
+	s.Own = isOwn(s, m.caller(ctx))
+	s.Unread = (s.State == wire.SessionExited || s.State == wire.SessionGone) && m.isUnread(id)
 	return s, nil
 }
 
@@ -165,6 +171,8 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.Machine(), Host: m.Host, Workspace: r.Workspace,
 		By: r.By, Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+	s.Name = r.Name
+	s.HangUp = r.HangUp
 	if r.Meeting != nil {
 		s.Person = r.Meeting.Person
 	}
@@ -179,6 +187,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	case life == shim.Alive:
 		if info, err := m.query(ctx, r); err == nil {
 			s.State, s.PID, s.Clients, s.LostBytes = info.State, info.PID, info.Clients, info.Lost
+			s.SessionStatus = info.SessionStatus
 		}
 	case starting:
 		s.State = wire.SessionStarting

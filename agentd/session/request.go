@@ -27,6 +27,13 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	}
 	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
 		Limit: defaultLimit, Drop: !req.Attached, HangUp: req.HangUp, Limits: m.limits.Changes(ctx)}
+	hasPolicy := req.Spool != nil && req.Spool.Policy != ""
+	cfg.WhileFollowed = req.Attached && !req.HangUp && !hasPolicy
+	if req.Name != "" {
+		if err := wire.CheckSessionName(req.Name); err != nil {
+			return bad("%s", err)
+		}
+	}
 	switch {
 	case req.Shell && len(req.Argv) > 0:
 		return bad("a request cannot both give argv and ask for the login shell")

@@ -1,10 +1,11 @@
 package session
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 // keepShare limits the disk use of ended sessions to 1/keepShare of (free space + their own size).
 const keepShare = 4
 
-// Sweep deletes ended sessions, the oldest first, until the limits on number, age and size are met. The
+// Sweep deletes ended sessions, by rank and then by age, until the limits on number, age and size are met. The
 // size limit is lower if the file system is nearly full. A session is never deleted while its session host
 // may be alive. For a session whose output has yet to reach a depot, age does not count, and the number is higher.
 func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.Dir)) }
@@ -61,51 +62,118 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	if m.usesReserve() {
 		m.sweepFailed(m.reserveDir())
 	}
-	type ended struct {
-		id   string
-		at   time.Time
-		size int64
-	}
-	var all []ended
+	var all []endedSession
 	for _, id := range ids {
-		dir := m.dirOf(id)
-		if m.isStarting(id) || stateOf(dir) != shim.Gone {
-			continue
+		if !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.Gone {
+			all = append(all, m.examine(id, now))
 		}
-		e := ended{id: id, size: usage(dir)}
-		if x, err := shim.ReadExit(dir); err == nil {
-			e.at = x.At.Time
-		} else if st, err := os.Stat(dir); err == nil {
-			e.at = st.ModTime()
-			m.clearAbandoned(id)
-		}
-		m.recordEnd(id)
-		all = append(all, e)
 	}
-	sort.Slice(all, func(i, j int) bool { return all[i].at.After(all[j].at) })
-	var size, taken, reserved int64
-	for _, e := range all {
-		taken += e.size
-	}
-	bound, freshBound := sizeLimit(taken, free, keepBytes), sizeLimit(taken, free, freshBytes)
-	for i, e := range all {
-		size += e.size
-		age := now.Sub(e.at)
-		fits := i < keepEnded && size <= bound || age < freshAge && i < keepFresh && size <= freshBound
-		if m.inReserve(m.dirOf(e.id)) {
-			size, reserved = size-e.size, reserved+e.size
-			fits = i < keepEnded && reserved <= reserveBytes
-		}
-		last := i == 0 && (age < freshAge || free < 0 || free >= minFree)
-		awaitsUpload := i < keepFresh && size <= bound && !m.inReserve(m.dirOf(e.id)) && shim.Marked(m.dirOf(e.id), shim.UploadFile)
-		if age < keepAge && (fits || last) || awaitsUpload {
-			continue
-		}
+	for _, e := range surplus(all, free) {
 		// Leftovers reports the files of an order, without the names that its command has chosen (R39).
 		if err := m.remove(e.id); err != nil && !shim.Marked(m.dirOf(e.id), shim.FilesDir) {
 			m.Log.Warn("cannot remove session", "session", e.id, "error", err)
 		}
 	}
+}
+
+// rank orders ended sessions by their claim to disk space. Each rank has its own limit on the number of sessions, so
+// routine work cannot evict a job that nobody has looked at.
+type rank int
+
+const (
+	awaitsUpload rank = iota
+	unread
+	unreadOrder
+	read
+	transfer // of fleet rsh, or a meeting
+)
+
+type endedSession struct {
+	id        string
+	age       time.Duration // since its end
+	size      int64
+	rank      rank
+	inReserve bool
+}
+
+func (m *Manager) isUnread(id string) bool { return !shim.Marked(m.dirOf(id), shim.ReadFile) }
+
+// examine describes a session whose session host is gone, and records its end.
+func (m *Manager) examine(id string, now time.Time) endedSession {
+	dir := m.dirOf(id)
+	e := endedSession{id: id, size: usage(dir), inReserve: m.inReserve(dir)}
+	r, damaged := m.load(id)
+	if exit, err := shim.ReadExit(dir); err == nil {
+		e.age = now.Sub(exit.At.Time)
+	} else {
+		// After a reboot or a crash, the end is when agentd has first noticed it.
+		dated := filepath.Join(dir, endRecordedFile)
+		if damaged != nil {
+			dated = dir
+		}
+		if st, err := os.Stat(dated); err == nil {
+			e.age = now.Sub(st.ModTime())
+		}
+		m.clearAbandoned(id)
+	}
+	m.recordEnd(id)
+	switch {
+	case !e.inReserve && shim.Marked(dir, shim.UploadFile):
+		e.rank = awaitsUpload
+	case damaged != nil, r.HangUp, r.holdsMeeting():
+		e.rank = transfer
+	case !m.isUnread(id):
+		e.rank = read
+	case r.Order != "":
+		e.rank = unreadOrder
+	default:
+		e.rank = unread
+	}
+	return e
+}
+
+// surplus returns the sessions to delete. `free` is the result of freeBytes.
+func surplus(all []endedSession, free int64) (doomed []endedSession) {
+	if len(all) == 0 {
+		return nil
+	}
+	slices.SortFunc(all, func(a, b endedSession) int { return cmp.Compare(a.age, b.age) })
+	newest := all[0].id
+	slices.SortStableFunc(all, func(a, b endedSession) int { return cmp.Compare(a.rank, b.rank) })
+	var taken, onDisk, inReserve int64
+	for _, e := range all {
+		taken += e.size
+	}
+	bound, freshBound := sizeLimit(taken, free, keepBytes), sizeLimit(taken, free, freshBytes)
+	kept := map[rank]int{}
+	for _, e := range all {
+		number, size := kept[e.rank], onDisk+e.size
+		var keep bool
+		switch {
+		case e.rank == awaitsUpload && number < keepFresh && size <= bound:
+			keep = true
+		case e.age >= keepAge:
+		case e.id == newest && (e.age < freshAge || free < 0 || free >= minFree):
+			keep = true
+		case e.inReserve:
+			keep = number < keepEnded && inReserve+e.size <= reserveBytes
+		case e.age < freshAge:
+			keep = number < keepFresh && size <= freshBound
+		default:
+			keep = number < keepEnded && size <= bound
+		}
+		if !keep {
+			doomed = append(doomed, e)
+			continue
+		}
+		kept[e.rank]++
+		if e.inReserve {
+			inReserve += e.size
+		} else {
+			onDisk = size
+		}
+	}
+	return doomed
 }
 
 // sweepFailed deletes leftover directories of sessions that failed to start. They remain if agentd crashes

@@ -1,12 +1,15 @@
 package session
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -102,5 +105,37 @@ func TestEndOfSessionTriggersSweep(t *testing.T) {
 	m.background.Wait()
 	if _, err := os.Stat(old); !os.IsNotExist(err) {
 		t.Errorf("an old session was not deleted: %v", err)
+	}
+}
+
+func TestUnreadOutputGoesLast(t *testing.T) { // R34
+	for _, routine := range []rank{unreadOrder, read, transfer} {
+		for _, size := range []int64{1, defaultLimit} {
+			all := []endedSession{{id: "job", age: 24 * time.Hour, size: defaultLimit, rank: unread}}
+			for i := range 2 * keepEnded {
+				all = append(all, endedSession{id: fmt.Sprint(i), age: time.Hour, size: size, rank: routine})
+			}
+			doomed := surplus(all, -1)
+			if len(doomed) < keepEnded || slices.ContainsFunc(doomed, func(e endedSession) bool { return e.id == "job" }) {
+				t.Errorf("rank %d, size %d: the sweep deletes %v", routine, size, doomed)
+			}
+		}
+	}
+}
+
+func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
+	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+	dir, err := m.makeDirIn(m.Dir, record{ID: wire.NewSessionID()})
+	started := time.Now().Add(-2 * keepAge)
+	if err := errors.Join(err, os.Chtimes(dir, started, started)); err != nil {
+		t.Fatal(err)
+	}
+	m.sweep(time.Now(), -1)
+	if err := shim.Mark(dir, endRecordedFile); err != nil {
+		t.Fatalf("the first sweep has deleted the session: %v", err)
+	}
+	m.sweep(time.Now().Add(keepAge+time.Hour), -1)
+	if _, err := os.Stat(dir); err == nil {
+		t.Error("the session stays for more than a week")
 	}
 }

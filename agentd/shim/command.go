@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/cgroup"
@@ -116,8 +115,7 @@ func launch(c *Config, path string, argv []string, group *os.File) (*command, er
 		return nil, err
 	}
 	if c.PTY != nil {
-		size := &pty.Winsize{Rows: c.PTY.Rows, Cols: c.PTY.Cols}
-		made, err := pty.StartWithAttrs(cmd, size, cmd.SysProcAttr)
+		made, err := startInTerminal(cmd, c.PTY)
 		if err != nil {
 			return nil, err
 		}
@@ -242,16 +240,5 @@ func lookPath(name, cwd string, env []string) (string, error) {
 func (c *command) closeOutputs() {
 	for _, f := range c.outs {
 		f.Close()
-	}
-}
-
-func (c *command) resize(rows, cols uint16) {
-	if c.tty == nil || rows == 0 || cols == 0 {
-		return
-	}
-	if raw, err := c.tty.SyscallConn(); err == nil { // avoid pty.Setsize, which would make the file blocking
-		raw.Control(func(fd uintptr) {
-			unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: rows, Col: cols})
-		})
 	}
 }

@@ -28,9 +28,11 @@ type conn struct {
 	s          *session
 	nc         net.Conn // replaced under session.mu when a client is handed over
 	attached   atomic.Bool
-	client     string        // the name that the client chose; guarded by session.mu
-	clientLeft chan struct{} // closed when the client has disconnected
-	acked      atomic.Int64  // the client has acknowledged the output below this offset
+	request    frame.AttachRequest // written once, under session.mu
+	size       windowSize          // of the client's terminal; only the receiving goroutine uses it
+	silent     atomic.Bool         // see setSilent
+	clientLeft chan struct{}       // closed when the client has disconnected
+	acked      atomic.Int64        // the client has acknowledged the output below this offset
 	wake       chan struct{}
 	outbox     outbox
 
@@ -58,10 +60,8 @@ func (s *session) serve(nc net.Conn) {
 			c.nc.Close()
 			s.mu.Lock()
 			delete(s.conns, c)
-			if c.attached.Load() && c.client == s.starter.name && s.exit == nil {
-				s.starter.startTimer(c.acked.Load(), s.forgetStarter)
-			}
 			if c.attached.Load() {
+				s.removeReader(c)
 				s.awaitClient(c.returnsWithin())
 			}
 			s.mu.Unlock()
@@ -96,7 +96,7 @@ func (c *conn) run() {
 	}
 	switch t {
 	case frame.Query:
-		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.s.info()))
+		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.s.status()))
 	case frame.Signal:
 		if err := c.s.signal(string(p)); err != nil {
 			code := wire.CodeBadRequest
@@ -134,7 +134,7 @@ func (c *conn) attach(a frame.AttachRequest, from int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for old := range s.conns {
-		if old != c && a.Client != "" && old.client == a.Client {
+		if old != c && a.Client != "" && old.request.Client == a.Client {
 			old.attached.Store(false)
 			old.nc.Close()
 		}
@@ -143,10 +143,9 @@ func (c *conn) attach(a frame.AttachRequest, from int64) error {
 		return errTooManyClients
 	}
 	s.stopAwaitingClient()
-	c.client = a.Client
-	if !s.starter.known || s.starter.timer != nil && (a.Client == s.starter.name || a.From >= s.starter.acked) {
-		s.starter.setClient(a.Client)
-	}
+	c.request = a
+	c.outbox.tail = tailState{redraw: a.Redraw}
+	s.addReader(a)
 	c.acked.Store(from)
 	c.attached.Store(true)
 	return nil
@@ -163,7 +162,13 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		c.refuse(wire.CodeBusy, err)
 		return
 	}
+	c.s.ack()
 	answer := frame.AttachedAnswer{Session: c.s.cfg.ID, State: c.s.info().State, Oldest: st.Oldest, End: st.End, PTY: c.s.cfg.PTY != nil, AckEvery: c.s.spool.AckEvery()}
+	answer.Window = frame.MaxWindow
+	answer.Confirm = a.Confirms
+	if a.Tail {
+		answer.AckEvery = frame.MaxData
+	}
 	var w *writer
 	if c.s.input != nil {
 		answer.Input = c.s.input.w != nil
@@ -175,7 +180,13 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 			}
 			defer c.s.input.release(w, c)
 		}
-		c.s.cmd.resize(a.Rows, a.Cols)
+	}
+	c.size = windowSize{a.Rows, a.Cols}
+	if !a.Reconnect || c.s.clients() == 1 {
+		c.s.terminal.resize(c.size)
+	}
+	if a.Terminal && !a.Reconnect {
+		c.s.terminal.markSeen()
 	}
 	socket.WidenBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
 	c.outbox.open(frame.AppendJSON(nil, frame.Attached, answer), c.s.spool.Cursor(from))
@@ -193,12 +204,20 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
+	switch {
+	case c.outbox.sentExit && a.Confirms:
+		<-received // session.drain limits this wait
+	case c.outbox.sentExit:
+		c.s.markRead()
+	}
 	c.nc.Close()
 	<-received
 }
 
 // receive processes the client's frames. It returns nil when the client has disconnected.
 func (c *conn) receive(r *frame.Reader, w *writer) error {
+	silence := time.AfterFunc(reconnectWindow, func() { c.setSilent(true) })
+	defer silence.Stop()
 	for {
 		t, p, err := r.Next()
 		if err != nil {
@@ -207,6 +226,8 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			}
 			return nil
 		}
+		silence.Reset(reconnectWindow)
+		c.setSilent(false)
 		switch t {
 		case frame.Stdin, frame.StdinEOF:
 			offset, data, err := frame.ParseData(p)
@@ -220,6 +241,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 				}
 				return errors.New("the client sent input, but attached without a writer name")
 			}
+			c.s.terminal.noteInput(data, c.size)
 			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {
 				return err
 			}
@@ -232,19 +254,18 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			if err != nil {
 				return err
 			}
-			if c.s.cmd != nil {
-				c.s.cmd.resize(rows, cols)
-			}
+			c.size = windowSize{rows, cols}
+			c.s.terminal.resize(c.size)
 		case frame.Ack:
 			offset, err := frame.ParseOffset(p)
 			if err != nil {
 				return err
 			}
-			if offset > c.acked.Load() {
-				c.acked.Store(offset)
-				c.s.lastTaken.Store(time.Now().UnixNano())
-				c.s.ack()
-			}
+			c.recordAck(offset)
+		case frame.Received:
+			c.recordAck(c.s.spool.State().End)
+			c.s.markRead()
+			return nil
 		case frame.Ping:
 			if len(p) <= 64 {
 				c.queueControl(frame.Append(nil, frame.Pong, p))
@@ -255,60 +276,19 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	}
 }
 
-// starter tracks the first client to attach, which must not miss any output (R34). If it disconnects, the spool keeps
-// its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another client
-// becomes the starter if it attaches at or after the last offset that the starter acknowledged. A starter that will
-// not reconnect acknowledges the largest possible offset before it disconnects, so that no output is kept for it.
-type starter struct {
-	known bool
-	name  string
-	acked int64
-	timer *time.Timer // runs while the client is disconnected
-}
-
-func (s *starter) setClient(name string) {
-	s.stopTimer()
-	s.known, s.name = true, name
-}
-
-// startTimer calls expired() if the starter does not reconnect within reconnectWindow. expired() gives up on the
-// starter, so that its unacknowledged output no longer blocks the command.
-func (s *starter) startTimer(acked int64, expired func()) {
-	s.stopTimer()
-	s.acked, s.timer = acked, time.AfterFunc(reconnectWindow, expired)
-}
-
-func (s *starter) stopTimer() {
-	if s.timer != nil {
-		s.timer.Stop()
-		s.timer = nil
+// recordAck records that the client has the output below an offset.
+func (c *conn) recordAck(offset int64) {
+	if offset <= c.acked.Load() {
+		return
 	}
-}
-
-func (s *session) forgetStarter() {
-	s.mu.Lock()
-	s.starter.stopTimer()
-	s.mu.Unlock()
-	s.ack()
-}
-
-// ack tells the spool how much output all clients have acknowledged.
-func (s *session) ack() {
-	s.mu.Lock()
-	least := int64(-1)
-	for c := range s.conns {
-		if c.attached.Load() {
-			if a := c.acked.Load(); least < 0 || a < least {
-				least = a
-			}
-		}
+	c.acked.Store(offset)
+	c.s.lastTaken.Store(time.Now().UnixNano())
+	c.s.ack()
+	if c.request.Tail {
+		c.wakeSender()
 	}
-	if s.starter.timer != nil {
-		least = min(least, s.starter.acked)
-	}
-	s.mu.Unlock()
-	if least >= 0 {
-		s.spool.Ack(least)
+	if c.request.Terminal && c.returnsWithin() == 0 {
+		c.s.terminal.markSeen()
 	}
 }
 
@@ -338,7 +318,7 @@ func (c *conn) queueControl(b []byte) {
 }
 
 // acknowledge records how many bytes of input the command has read. This number is sent to the
-// client with the next frame, or at once if a quarter of the client's window has been read since
+// client with the next frame, or at once if a quarter of the smallest window has been read since
 // the last report.
 func (c *conn) acknowledge(taken int64) {
 	if c == nil {

@@ -32,8 +32,10 @@ const writeSize = 2 * frame.MaxData
 type outbox struct {
 	lock chan struct{} // a mutex with a timeout; the channel is full while the lock is held
 
-	next   *spool.Cursor // nil before the client is attached and after it has disconnected
-	unsent []byte        // the rest of a frame that was sent only in part
+	next     *spool.Cursor // nil before the client is attached and after it has disconnected
+	unsent   []byte        // the rest of a frame that was sent only in part
+	tail     tailState
+	sentExit bool
 
 	laggedAt atomic.Int64 // when deliver last timed out, Unix nanoseconds
 }
@@ -66,6 +68,10 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		n, end, err := s.spool.Record(stream, recs...)
 		if err != nil {
 			return err
+		}
+		s.lastOutput.Store(time.Now().UnixNano())
+		for _, rec := range recs[:n] {
+			s.terminal.scan(rec[spool.Room:])
 		}
 		stored := min(n*slotSize, len(framed))
 		s.deliver(stream, framed[:stored], end)
@@ -127,7 +133,7 @@ func (c *conn) deliver(framed []byte, at int64, end spool.Position, until time.T
 	switch {
 	case o.next != nil && end.Offset >= 0 && o.next.At() >= end.Offset: // send() has already read this output from the spool
 		return until
-	case o.next == nil || o.next.At() != at || len(o.unsent) > 0 || end.Offset < 0:
+	case o.next == nil || o.next.At() != at || len(o.unsent) > 0 || end.Offset < 0 || c.windowIsFull():
 		c.wakeSender()
 		return until
 	}
@@ -188,7 +194,8 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 		c.nc.Write(frame.AppendJSON(b, frame.Error, *failure))
 		return false, true
 	}
-	for len(b) < writeSize { // collect several records for one write
+	b = c.skipIfBehind(b)
+	for len(b) < writeSize && !c.windowIsFull() { // collect several records for one write
 		chunk, ok, err := o.next.Next(frame.MaxData)
 		if err != nil {
 			c.nc.Write(frame.AppendJSON(b, frame.Error, frame.ErrorDetail{Code: wire.CodeInternal, Message: "cannot read the session's stored output: " + err.Error()}))
@@ -209,17 +216,17 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 		c.s.lastTaken.Store(time.Now().UnixNano())
 		return true, false
 	}
-	select {
-	case <-c.s.exited:
-	default:
+	if !c.s.hasExited() {
 		o.laggedAt.Store(0)
+		c.redrawIfCaughtUp()
 		return false, false
 	}
 	if o.next.At() < c.s.spool.State().End {
 		return true, false
 	}
 	b, _ = c.takeControl(b)
-	c.nc.Write(frame.AppendJSON(b, frame.Exit, *c.s.exit))
+	_, err := c.nc.Write(frame.AppendJSON(b, frame.Exit, *c.s.exit))
+	o.sentExit = err == nil
 	return false, true
 }
 

@@ -80,8 +80,13 @@ func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 // attach connects and attaches a client with the given name.
 func (s *session) attach(t *testing.T, name string) (net.Conn, *frame.Reader) {
 	t.Helper()
+	return s.attachWith(t, frame.AttachRequest{Client: name})
+}
+
+func (s *session) attachWith(t *testing.T, request frame.AttachRequest) (net.Conn, *frame.Reader) {
+	t.Helper()
 	nc := s.connect(t)
-	if _, err := nc.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Client: name})); err != nil {
+	if _, err := nc.Write(frame.AppendJSON(nil, frame.Attach, request)); err != nil {
 		t.Fatal(err)
 	}
 	r := frame.NewReader(nc)

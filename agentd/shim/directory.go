@@ -24,6 +24,7 @@ import (
 const (
 	LockFile   = "lock"
 	ExitFile   = "exit"
+	ReadFile   = "read" // exists after a client has received the end of the session
 	SpoolDir   = "spool"
 	StderrFile = "shim.err" // output of a panic in the session host
 )

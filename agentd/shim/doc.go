@@ -51,8 +51,9 @@
 //
 //   - Output is written to disk first and sent to clients second. The limit is 64 MiB by default. At the limit, the
 //     policy `block` pauses the command until its client has read more. The policy `drop_oldest` deletes old output and
-//     counts it in `lost_bytes`. A command that a client follows gets `block`, a detached one `drop_oldest`. While the
-//     disk cannot be written, `block` keeps the newest output in the memory of the session host.
+//     counts it in `lost_bytes`. A detached command gets `drop_oldest`. Any other waits only for a pipe or a file
+//     (readers.go), and keeps its newest output in memory while the disk cannot be written.
+//   - A person's terminal gets the tracked modes and the latest output, and the program then redraws (tail.go).
 //   - A client upgrades its HTTP request. agentd then passes the connection to the session host. If the session host is
 //     too old for that, agentd copies the bytes between the two.
 //   - The session host protocol (`core/protocol/wire/frame`) is frozen. A version directory is not removed while

@@ -121,8 +121,8 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 	} else {
 		data = data[skip:]
 	}
-	if w.received+int64(len(data))-w.taken > frame.Window {
-		return fmt.Errorf("%w: more than %d bytes of unread input", frame.ErrMalformed, frame.Window)
+	if w.received+int64(len(data))-w.taken > frame.MaxWindow {
+		return fmt.Errorf("%w: more than %d bytes of unread input", frame.ErrMalformed, frame.MaxWindow)
 	}
 	w.received += int64(len(data))
 	if in.closed || in.w == nil {
@@ -150,7 +150,9 @@ func (in *input) run() {
 		in.mu.Lock()
 		var next inputItem
 		if len(in.queue) > 0 {
-			next, in.queue = in.queue[0], in.queue[1:]
+			next = in.queue[0]
+			in.queue[0] = inputItem{} // frees the data
+			in.queue = in.queue[1:]
 		}
 		in.mu.Unlock()
 		if next.from == nil {

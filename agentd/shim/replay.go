@@ -20,6 +20,9 @@ func Replay(nc net.Conn, r *frame.Reader, id, dir string) error {
 		buf = frame.AppendJSON(buf, frame.Error, frame.ErrorDetail{Code: wire.CodeInternal, Message: "cannot read the session's stored output: " + err.Error()})
 	}
 	_, gone := nc.Write(buf)
+	if err == nil && gone == nil {
+		Mark(dir, ReadFile) // without the mark, the session only stays longer
+	}
 	return errors.Join(err, gone)
 }
 
@@ -48,9 +51,14 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if a.From < 0 || a.From > exit.End {
 		a.From = exit.End
 	}
+	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id, State: wire.SessionExited, Oldest: state.Oldest, End: exit.End})
+	if a.Tail && state.End-a.From > tailSize {
+		skip := frame.Skipped{From: a.From, To: nextBoundary(st.Cursor(state.End - tailSize))}
+		buf = frame.AppendJSON(buf, frame.Skip, skip)
+		a.From = skip.To
+	}
 	cur := st.Cursor(a.From)
 	defer cur.Close()
-	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id, State: wire.SessionExited, Oldest: state.Oldest, End: exit.End})
 	for {
 		chunk, ok, err := cur.Next(frame.MaxData)
 		if err != nil {

@@ -31,7 +31,7 @@ func (s *Spool) inMemory() []segment {
 // acknowledged output. It returns false if that does not make room.
 func (s *Spool) keepInMemory(rec []byte) bool {
 	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckEvery()+4*memorySegment; m = s.inMemory() {
-		if s.segs[0].end > s.acked {
+		if s.needsOldest() {
 			return false
 		}
 		s.dropOldest()

@@ -90,6 +90,7 @@ type Spool struct {
 	file    *os.File // the last segment, open for writing
 	end     int64
 	acked   int64
+	held    int64 // see Hold; -1 before its first call
 	lost    int64
 	waiting int // number of blocked Record calls
 	closed  bool
@@ -117,7 +118,7 @@ func Create(dir string, limit int64, drop bool) (*Spool, error) {
 
 func newSpool(dir string, limit int64, drop bool) *Spool {
 	limit = max(limit, MinLimit)
-	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), drop: drop, stop: make(chan struct{})}
+	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), drop: drop, held: -1, stop: make(chan struct{})}
 }
 
 // reserved is how much disk space the first segment allocates in advance, in bytes. If a command fills the
@@ -258,12 +259,20 @@ func (s *Spool) onDisk() (n int64) {
 
 func (s *Spool) makeRoom(n int64) bool {
 	for s.onDisk()+n > s.limit && len(s.segs) > 0 {
-		if !s.drop && s.segs[0].end > s.acked {
+		if !s.drop && s.needsOldest() {
 			return false
 		}
 		s.dropOldest()
 	}
 	return true
+}
+
+// needsOldest reports whether a client must still get output from the oldest segment.
+func (s *Spool) needsOldest() bool {
+	if s.held >= 0 {
+		return s.segs[0].end > s.held
+	}
+	return s.segs[0].end > s.acked
 }
 
 func (s *Spool) dropOldest() {
@@ -357,6 +366,24 @@ func (s *Spool) Ack(offset int64) {
 	if offset = min(offset, s.end); offset > s.acked {
 		s.acked = offset
 		s.signal()
+	}
+}
+
+// Hold makes a full spool keep the output from an offset on, instead of all unacknowledged output. The offset can move in
+// both directions. With math.MaxInt64, Record waits for nobody.
+func (s *Spool) Hold(offset int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held = offset
+	s.signal()
+}
+
+// Trim deletes the segments that are acknowledged and no longer written to.
+func (s *Spool) Trim() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.segs) > 0 && s.segs[0].end <= s.acked && (s.closed || len(s.segs) > 1) {
+		s.dropOldest()
 	}
 }
 

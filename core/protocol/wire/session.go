@@ -1,5 +1,10 @@
 package wire
 
+import (
+	"fmt"
+	"strings"
+)
+
 const (
 	// PathSessions lists sessions (GET) and creates one (POST SessionRequest). With
 	// an HTTP Upgrade, the POST also attaches to the new session.
@@ -36,6 +41,8 @@ type SessionRequest struct {
 	Workspace string            `json:"workspace,omitempty"` // the workspace to run in
 	Stdin     bool              `json:"stdin,omitempty"`     // if false, standard input is /dev/null
 	PTY       *PTY              `json:"pty,omitempty"`       // omit to run without a terminal
+	// Name must differ from the names of the caller's other running sessions. Older agents ignore it: see Sessions.HasNames.
+	Name string `json:"name,omitempty"`
 	// Attached tells the agent that a client will read the output from the start. It only affects the default
 	// for Spool.Policy.
 	Attached bool         `json:"attached,omitempty"`
@@ -65,8 +72,10 @@ const (
 
 // SpoolPolicy limits how much output of a session the machine keeps on disk.
 type SpoolPolicy struct {
-	LimitBytes int64  `json:"limit_bytes,omitempty"` // 0 selects the agent's default
-	Policy     string `json:"policy,omitempty"`      // defaults to SpoolBlock if SessionRequest.Attached is set, and to SpoolDropOldest otherwise
+	LimitBytes int64 `json:"limit_bytes,omitempty"` // 0 selects the agent's default
+	// Policy defaults to SpoolDropOldest. With SessionRequest.Attached, the default is SpoolBlock as long as a client
+	// other than a terminal follows the session or may reconnect.
+	Policy string `json:"policy,omitempty"`
 }
 
 // States of a session.
@@ -108,6 +117,35 @@ type Session struct {
 	CutOff string `json:"cut_off,omitempty"`
 	// Survivors means that the session still runs, because SIGKILL has not ended all processes of its job.
 	Survivors bool `json:"survivors,omitempty"`
+	// Name is SessionRequest.Name. In fleet's output, the field "name" is the machine's name.
+	Name   string `json:"session_name,omitempty"`
+	Own    bool   `json:"own,omitempty"`     // the caller has started the session, and not with an order
+	HangUp bool   `json:"hang_up,omitempty"` // see SessionRequest.HangUp
+	Unread bool   `json:"unread,omitempty"`  // the session has ended, and no client has received its end
+	SessionStatus
+}
+
+// SessionStatus says what a running session is doing. Only IdleS applies to a session without a terminal.
+type SessionStatus struct {
+	IdleS   float64 `json:"idle_s,omitempty"`  // the time since the last output, or since the start
+	Program string  `json:"program,omitempty"` // the name of the foreground process
+	Title   string  `json:"title,omitempty"`   // the window title that this process has set
+	Alert   string  `json:"alert,omitempty"`   // "bell" or the text of a notification, until a person has seen it
+}
+
+// maxSessionName is in bytes.
+const maxSessionName = 64
+
+// CheckSessionName returns an error unless a session can have this name. No name looks like the start of an ID.
+func CheckSessionName(name string) error {
+	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+	switch {
+	case name == "", len(name) > maxSessionName, strings.Trim(name, alphanumeric+"._-") != "", name[0] == '-':
+		return fmt.Errorf("%.80q is not a session name: use up to %d letters, digits, dots, underscores and inner hyphens", name, maxSessionName)
+	case strings.HasPrefix(name, "s_"):
+		return fmt.Errorf("%q is not a session name: only IDs begin with s_", name)
+	}
+	return nil
 }
 
 // SessionExit tells how a session's command ended.
@@ -126,6 +164,8 @@ type SessionExit struct {
 type Sessions struct {
 	Schema   string    `json:"schema"`
 	Sessions []Session `json:"sessions"`
+	// HasNames means that the agent knows SessionRequest.Name and Session.Own.
+	HasNames bool `json:"has_names,omitempty"`
 }
 
 // SignalRequest is the body of POST /v1/sessions/{id}/signal.

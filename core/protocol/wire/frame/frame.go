@@ -13,11 +13,13 @@
 //	  Resize    u16 rows, u16 columns
 //	  Ack       u64 offset: this client has all output below it
 //	  Ping      up to 64 bytes, which Pong returns
+//	  Received  empty; answers Exit, see AttachRequest.Confirms
 //	session host → client
 //	  Attached  JSON AttachedAnswer; answers Attach
 //	  Stdout    u64 offset, bytes of output
 //	  Stderr    u64 offset, bytes of output
 //	  Lost      u64 from, u64 to: this output was deleted
+//	  Skip      JSON Skipped; see AttachRequest.Tail
 //	  StdinAck  u64 offset: the session host has all input below it
 //	  Exit      JSON ExitStatus; the last frame after the command ended
 //	  Error     JSON ErrorDetail; the last frame of a refused stream
@@ -30,10 +32,10 @@
 // Each client that sends input has its own Writer ID (AttachRequest.Writer), so two clients can
 // type into the same session. Input offsets count the bytes of one Writer. After a lost connection,
 // the client sends the unacknowledged input again, and the session host drops the bytes that it
-// already has. The client sends at most Window bytes of input ahead of the acknowledgments.
+// already has. The client sends at most AttachedAnswer.Window bytes of input ahead of the acknowledgments.
 //
 // The protocol is frozen, because a session host outlives the agentd that started it. Only new
-// frame types can be added, because a receiver skips types that it does not know.
+// frame types and JSON fields can be added, because a receiver skips those that it does not know.
 //
 // The package knows nothing about sockets, processes or files.
 package frame
@@ -44,6 +46,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -60,6 +63,7 @@ const (
 	Resize   Type = 'r'
 	Ack      Type = 'k'
 	Ping     Type = 'p'
+	Received Type = 'R'
 )
 
 // Frames between agentd and the session host. A client must not send them.
@@ -89,6 +93,7 @@ const (
 	Stdout   Type = '1'
 	Stderr   Type = '2'
 	Lost     Type = 'l'
+	Skip     Type = 'S'
 	StdinAck Type = 'K'
 	Exit     Type = 'X'
 	Error    Type = 'E'
@@ -101,8 +106,15 @@ const MaxPayload = 64 << 10
 // MaxData is the maximum number of data bytes in one Stdin, Stdout or Stderr frame.
 const MaxData = 32 << 10
 
-// Window is the maximum number of unacknowledged input bytes that a client may have in flight.
-const Window = 256 << 10
+// Window is how many bytes of unacknowledged input every session host accepts. A session host can announce up to
+// MaxWindow, which exceeds the window of an OpenSSH channel.
+const (
+	Window    = 256 << 10
+	MaxWindow = 4 << 20
+)
+
+// Heartbeat is the longest pause between the frames of a client with AttachRequest.Confirms.
+const Heartbeat = 30 * time.Second
 
 const headerLen = 5
 
@@ -123,6 +135,25 @@ type AttachRequest struct {
 	Client string `json:"client,omitempty"`
 	Rows   uint16 `json:"rows,omitempty"` // the client's terminal size in characters, or 0 if unknown
 	Cols   uint16 `json:"cols,omitempty"`
+	// Terminal says that all output goes to a person's terminal, for which the command does not wait.
+	Terminal bool `json:"terminal,omitempty"`
+	// Tail asks for only the latest output, at the start and whenever the client falls far behind.
+	Tail bool `json:"tail,omitempty"`
+	// Redraw asks the program to draw its screen again.
+	Redraw bool `json:"redraw,omitempty"`
+	// Reconnect says that the client has lost its connection. Its person may be away.
+	Reconnect bool `json:"reconnect,omitempty"`
+	// Confirms says that the client sends a frame every Heartbeat, and Received after Exit. A successful write proves
+	// nothing, because sshd accepts data for a laptop that is asleep.
+	Confirms bool `json:"confirms,omitempty"`
+}
+
+// Skipped is the payload of Skip. The client does not get the output in [From, To).
+type Skipped struct {
+	From int64 `json:"from"`
+	To   int64 `json:"to"`
+	// Modes has the escape sequences that take a terminal from its default modes to those at the offset To.
+	Modes string `json:"modes,omitempty"`
 }
 
 // AttachedAnswer is the payload of Attached.
@@ -137,6 +168,10 @@ type AttachedAnswer struct {
 	// AckEvery is how many bytes of output the client may receive before it must send an Ack. 0 means
 	// MaxData.
 	AckEvery int64 `json:"ack_every,omitempty"`
+	// Window is how many bytes of input may be unacknowledged. 0 means the constant Window.
+	Window int `json:"window,omitempty"`
+	// Confirm says that the session host waits for Received.
+	Confirm bool `json:"confirm,omitempty"`
 }
 
 // InfoAnswer is the payload of Info.
@@ -147,6 +182,7 @@ type InfoAnswer struct {
 	Oldest  int64  `json:"oldest"`  // the offset of the oldest output that still exists
 	End     int64  `json:"end"`     // the offset after the newest output
 	Lost    int64  `json:"lost"`    // how much output was deleted, in bytes
+	wire.SessionStatus
 }
 
 // ErrorDetail is the payload of Error.

@@ -31,3 +31,8 @@ func Is(s string) bool {
 	}
 	return true
 }
+
+// IsPrefix reports whether s is a session ID, or the start of one with at least one random letter.
+func IsPrefix(s string) bool {
+	return len(s) > len(prefix) && len(s) <= length && Is(s+letters[:length-len(s)])
+}

@@ -1,0 +1,37 @@
+package session
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A person has at most one running session with each name. Names keep colleagues on one account from mixing up their
+// sessions. They are not access control: everybody can reach any session by its ID.
+
+// caller returns the person who makes a request. At a meeting, that is the name of the person's login, as it is over SSH, so
+// both paths find the same sessions.
+func (m *Manager) caller(ctx context.Context) string {
+	name := activity.ActorOf(ctx).Name
+	if r, err := m.load(MeetingOf(ctx)); err == nil && r.Meeting != nil {
+		return cmp.Or(r.Meeting.Person, name)
+	}
+	return name
+}
+
+func isOwn(s *wire.Session, caller string) bool {
+	return s.Order == "" && cmp.Or(s.Person, s.By.Name) == caller
+}
+
+// checkNameIsFree returns ErrNameTaken if a session of the caller has the name and may be running.
+func (m *Manager) checkNameIsFree(ctx context.Context, name string) error {
+	all, err := m.List(ctx)
+	for _, s := range all {
+		if s.Own && s.Name == name && s.State != wire.SessionExited && s.State != wire.SessionGone {
+			return ErrNameTaken
+		}
+	}
+	return err
+}

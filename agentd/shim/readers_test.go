@@ -1,0 +1,156 @@
+package shim
+
+import (
+	"bytes"
+	"math"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// newFollowedSession returns a test session with a terminal, as fleet exec -t starts it.
+func newFollowedSession(t *testing.T, dir string) *session {
+	s := newLimitedTestSession(t, dir)
+	s.cfg.WhileFollowed = true
+	s.adopt(&command{job: &job{}})
+	s.terminal = newTerminal(nil, windowSize{24, 80})
+	return s
+}
+
+func (s *session) print(t *testing.T, text string) {
+	t.Helper()
+	for record := range slices.Chunk([]byte(text), spool.MaxRecord) {
+		if err := s.writeOutput(spool.Stdout, output(string(record))); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
+	pipe := &frame.AttachRequest{Client: "pipe", Confirms: true}
+	window := &frame.AttachRequest{Client: "window", Confirms: true, Terminal: true, Tail: true}
+	silent := func(net.Conn) {}
+	lost := func(nc net.Conn) { nc.Close() }
+	leaves := func(nc net.Conn) {
+		nc.Write(frame.AppendOffset(nil, frame.Ack, math.MaxInt64))
+		nc.Close()
+	}
+	slow := func(nc net.Conn) {
+		for range time.Hour / frame.Heartbeat {
+			time.Sleep(frame.Heartbeat)
+			nc.Write(frame.AppendOffset(nil, frame.Ack, 0))
+		}
+		leaves(nc)
+	}
+	for name, c := range map[string]struct {
+		client *frame.AttachRequest
+		does   func(net.Conn)
+		waits  time.Duration
+	}{
+		"no client comes":    {nil, nil, reconnectWindow},
+		"terminal leaves":    {window, leaves, 0},
+		"terminal is lost":   {window, lost, 0},
+		"terminal is silent": {window, silent, 0},
+		"terminal is slow":   {window, slow, 0},
+		"pipe leaves":        {pipe, leaves, 0},
+		"pipe is lost":       {pipe, lost, reconnectWindow},
+		"pipe is silent":     {pipe, silent, reconnectWindow},
+		"pipe is slow":       {pipe, slow, time.Hour},
+		"released client has no heartbeat": {&frame.AttachRequest{}, func(nc net.Conn) {
+			time.Sleep(time.Hour)
+			leaves(nc)
+		}, time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				s := newFollowedSession(t, dir)
+				var client sync.WaitGroup
+				defer client.Wait()
+				if c.client != nil {
+					nc, _ := s.attachWith(t, *c.client)
+					defer nc.Close()
+					client.Go(func() { c.does(nc) })
+				}
+				begun := time.Now()
+				s.print(t, strings.Repeat("x", 3*spool.MinLimit))
+				if took := time.Since(begun).Truncate(time.Second); took != c.waits {
+					t.Errorf("the command waited for %v, want %v", took, c.waits)
+				}
+			})
+		})
+	}
+}
+
+func TestTerminalGetsModesAndTail(t *testing.T) { // R34
+	const modes, line = "\x1b[?1049h\x1b[>1u", "\x1b[31mwide 界\r\n"
+	for name, returns := range map[string]bool{"returns": true, "falls behind": false} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				s := newFollowedSession(t, dir)
+				request := frame.AttachRequest{Terminal: true, Tail: true}
+				nc, r := s.attachWith(t, request)
+				s.print(t, modes+strings.Repeat(line, 4*maxLag/len(line))+"end")
+				limit := 2*tailWindow + tailSize
+				if returns {
+					nc.Close()
+					request.Redraw = true
+					nc, r = s.attachWith(t, request)
+					limit = tailSize
+				}
+				defer nc.Close()
+				var gap frame.Skipped
+				var tail []byte
+				total := 0
+				for !bytes.HasSuffix(tail, []byte("end")) {
+					kind, p, err := r.Next()
+					if err != nil {
+						t.Fatal(err)
+					}
+					if kind == frame.Skip && frame.ParseJSON(p, &gap) == nil {
+						tail = nil
+					} else if at, data, _ := frame.ParseData(p); kind == frame.Stdout {
+						tail = append(tail, data...)
+						total += len(data)
+						nc.Write(frame.AppendOffset(nil, frame.Ack, at+int64(len(data))))
+					}
+				}
+				if total > limit || gap.Modes != modes || !bytes.HasPrefix(tail, []byte(line)) {
+					t.Errorf("got %d bytes, the modes %q, and a tail that begins with %.20q", total, gap.Modes, tail)
+				}
+				synctest.Wait()
+				if !s.terminal.shrunk {
+					t.Error("the program is not asked to redraw")
+				}
+			})
+		})
+	}
+}
+
+func TestDeliveredOutputOfRshIsDeleted(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		s := newLimitedTestSession(t, dir)
+		s.cfg.HangUp = true
+		nc, r := s.attach(t, "rsync")
+		defer nc.Close()
+		s.print(t, strings.Repeat("x", spool.MinLimit/2))
+		s.spool.Close()
+		if oldest := s.spool.State().Oldest; oldest != 0 {
+			t.Errorf("%d bytes were deleted before their delivery", oldest)
+		}
+		go keepUp(nc, r)
+		synctest.Wait()
+		if st := s.spool.State(); st.Oldest != st.End || st.Lost != 0 {
+			t.Errorf("got %+v, want an empty spool", st)
+		}
+	})
+}

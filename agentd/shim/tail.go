@@ -1,0 +1,95 @@
+package shim
+
+import (
+	"bytes"
+	"slices"
+	"unicode/utf8"
+
+	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// A client with AttachRequest.Tail shows the output to a person, who wants to see the present. The invariant: at most
+// maxLag plus two windows of output lie between such a client and the program. A Skip frame announces each gap.
+const (
+	// tailSize is the most old output that a client gets after a gap, in bytes.
+	tailSize = 128 << 10
+	// maxLag is how much unsent output causes a gap. A shorter burst reaches the terminal's scrollback whole.
+	maxLag = 1 << 20
+	// tailWindow limits the unacknowledged output, because output in the buffers of SSH cannot be skipped.
+	tailWindow = 256 << 10
+)
+
+// tailState is guarded by outbox.lock, which the callers of the methods below hold.
+type tailState struct {
+	begun   bool  // skipIfBehind has run
+	skipEnd int64 // the end of the last gap
+	redraw  bool  // the program must redraw when the client has caught up
+}
+
+// windowIsFull reports whether the client must acknowledge output before it gets more.
+func (c *conn) windowIsFull() bool {
+	o := &c.outbox
+	return c.request.Tail && o.next.At()-max(c.acked.Load(), o.tail.skipEnd) >= tailWindow && !c.s.hasExited()
+}
+
+// skipIfBehind moves a client that is far behind to the tail, and then appends a Skip frame to b.
+func (c *conn) skipIfBehind(b []byte) []byte {
+	o := &c.outbox
+	gapInFlight := c.acked.Load() < o.tail.skipEnd && !c.s.hasExited()
+	if !c.request.Tail || gapInFlight || c.windowIsFull() {
+		return b
+	}
+	allowed := int64(maxLag)
+	if !o.tail.begun && c.request.Redraw { // the person returns
+		allowed = tailSize
+	}
+	o.tail.begun = true
+	end := c.s.spool.State().End
+	skip := frame.Skipped{From: o.next.At()}
+	if end-skip.From <= allowed {
+		return b
+	}
+	if c.s.terminal != nil {
+		start := c.s.terminal.tailStart()
+		skip.To = start.offset
+		skip.Modes = string(start.modes.Set())
+	} else {
+		skip.To = nextBoundary(c.s.spool.Cursor(end - tailSize))
+	}
+	if skip.To <= skip.From {
+		return b
+	}
+	o.next.Close()
+	o.next = c.s.spool.Cursor(skip.To)
+	o.tail.skipEnd = skip.To
+	o.tail.redraw = true
+	return frame.AppendJSON(b, frame.Skip, skip)
+}
+
+func (c *conn) redrawIfCaughtUp() {
+	if c.outbox.tail.redraw && !c.windowIsFull() {
+		c.outbox.tail.redraw = false
+		c.s.terminal.redraw()
+	}
+}
+
+// nextBoundary returns the offset of the boundary in a cursor's next record, and closes the cursor.
+func nextBoundary(cursor *spool.Cursor) int64 {
+	defer cursor.Close()
+	at := cursor.At()
+	chunk, _, _ := cursor.Next(frame.MaxData) // the cursor that sends the output reports an error
+	return at + int64(boundary(chunk.Data))
+}
+
+// boundary returns a good place to begin showing output: the start of a line, or else of a sequence or a character.
+func boundary(output []byte) int {
+	if i := bytes.IndexByte(output, '\n'); i >= 0 {
+		return i + 1
+	}
+	if i := bytes.IndexByte(output, ansi.Escape); i >= 0 {
+		return i
+	}
+	return max(slices.IndexFunc(output, utf8.RuneStart), 0)
+}

@@ -1,0 +1,208 @@
+package shim
+
+import (
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/creack/pty"
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+const (
+	// checkpointEvery is the least output between two checkpoints, in bytes.
+	checkpointEvery = 8 << 10
+	// redrawPause is how long a program has to notice a change of the size.
+	redrawPause = 100 * time.Millisecond
+	// echoWithin is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
+	echoWithin = time.Second
+)
+
+type windowSize struct{ rows, cols uint16 }
+
+// checkpoint is a place in the output at which a client can begin.
+type checkpoint struct {
+	offset int64
+	modes  ansi.Modes
+}
+
+// terminal has what the session host knows about a session's pseudo-terminal. It is safe for concurrent use. A session
+// without one has a nil terminal, which ignores all events.
+type terminal struct {
+	master *os.File
+
+	mu          sync.Mutex
+	output      ansi.Tracker
+	scanned     int64        // the offset after the output so far
+	checkpoints []checkpoint // those in the last tailSize bytes, and at least one
+	titleGroup  int          // the foreground process group when the title last changed
+	typedAt     time.Time
+	size        windowSize
+	shrunk      bool // see redraw
+}
+
+func newTerminal(master *os.File, size windowSize) *terminal {
+	return &terminal{master: master, size: size, checkpoints: []checkpoint{{}}}
+}
+
+// scan reads the next record of the output.
+func (t *terminal) scan(record []byte) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	title := t.output.Title
+	cut := 0
+	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointEvery {
+		cut = boundary(record)
+		t.output.Scan(record[:cut])
+		if !t.output.InSequence() || since >= tailSize/2 { // a sequence may never end
+			t.checkpoints = append(t.checkpoints, checkpoint{t.scanned + int64(cut), t.output.Modes})
+		}
+	}
+	t.output.Scan(record[cut:])
+	t.scanned += int64(len(record))
+	for len(t.checkpoints) > 1 && t.scanned-t.checkpoints[0].offset > tailSize {
+		t.checkpoints = slices.Delete(t.checkpoints, 0, 1)
+	}
+	if t.output.Title != title {
+		t.titleGroup = t.foreground()
+	}
+	if time.Since(t.typedAt) < echoWithin {
+		t.output.Alert = ""
+	}
+}
+
+func (t *terminal) tailStart() checkpoint {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.checkpoints[0]
+}
+
+// noteInput gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
+// send them, and a program may ask again after each change of the size.
+func (t *terminal) noteInput(input []byte, window windowSize) {
+	if t == nil || !ansi.IsTyped(input) {
+		return
+	}
+	t.resize(window)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.output.Alert = ""
+	t.typedAt = time.Now()
+}
+
+// markSeen records that a person has come to the session, or is leaving it.
+func (t *terminal) markSeen() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.output.Alert = ""
+	t.typedAt = time.Time{}
+}
+
+func (t *terminal) resize(size windowSize) {
+	if t == nil || size.rows == 0 || size.cols == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if size != t.size || t.shrunk {
+		t.size = size
+		t.shrunk = false
+		t.setSize(size)
+	}
+}
+
+// redraw makes the program draw its screen again, by taking a row away for a moment. SIGWINCH alone is not enough, because
+// Node.js and others ignore it if the size is the same. Taking a column would make programs wrap their lines.
+func (t *terminal) redraw() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.shrunk || t.size.rows < 2 {
+		return
+	}
+	t.shrunk = true
+	t.setSize(windowSize{t.size.rows - 1, t.size.cols})
+	time.AfterFunc(redrawPause, func() { // after the session's end, the file is closed and nothing happens
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.shrunk = false
+		t.setSize(t.size)
+	})
+}
+
+func (t *terminal) status() (status wire.SessionStatus) {
+	if t == nil {
+		return status
+	}
+	group := t.foreground()
+	if group > 0 {
+		status.Program = processName(group)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	status.Alert = t.output.Alert
+	if group == t.titleGroup { // the title of a shell's prompt does not describe the command that runs now
+		status.Title = t.output.Title
+	}
+	return status
+}
+
+func (t *terminal) setSize(size windowSize) {
+	t.control(func(fd int) { unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: size.rows, Col: size.cols}) })
+}
+
+// foreground returns the foreground process group, or 0.
+func (t *terminal) foreground() (group int) {
+	t.control(func(fd int) { group, _ = unix.IoctlGetInt(fd, unix.TIOCGPGRP) })
+	return group
+}
+
+// control calls use() unless the terminal is closed. It avoids File.Fd, which would make the file blocking.
+func (t *terminal) control(use func(fd int)) {
+	if raw, err := t.master.SyscallConn(); err == nil {
+		raw.Control(func(fd uintptr) { use(int(fd)) })
+	}
+}
+
+// startInTerminal starts a command in a new pseudo-terminal, and returns the master side. The terminal has IUTF8, so that
+// Backspace erases a whole character.
+func startInTerminal(cmd *exec.Cmd, want *wire.PTY) (_ *os.File, err error) {
+	master, tty, err := pty.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer tty.Close()
+	defer func() {
+		if err != nil {
+			master.Close()
+		}
+	}()
+	settings, err := unix.IoctlGetTermios(int(tty.Fd()), getTermios)
+	if err != nil {
+		return nil, err
+	}
+	settings.Iflag |= unix.IUTF8
+	if err := unix.IoctlSetTermios(int(tty.Fd()), setTermios, settings); err != nil {
+		return nil, err
+	}
+	if err := pty.Setsize(master, &pty.Winsize{Rows: want.Rows, Cols: want.Cols}); err != nil {
+		return nil, err
+	}
+	cmd.Stdin = tty
+	cmd.Stdout = tty
+	cmd.Stderr = tty
+	return master, cmd.Start()
+}
