@@ -142,15 +142,30 @@ join_without_ssh() {
 
 shell_through_nat() {
   say "Open a shell on it. Both sides dial the depot, and SSH runs over the two streams"
-  printf '$ fleet shell kiosk\n'
+  printf '$ fleet shell kiosk --name work\n'
   : >"$dir/terminal"
   { # types each line at its prompt
     wait_for "the shell's prompt" grep -q '\$ $' "$dir/terminal"
     echo 'systemctl is-active ssh'
     wait_for "the shell's answer" grep -q inactive "$dir/terminal"
     wait_for "the next prompt" grep -q '\$ $' "$dir/terminal"
+    echo 'touch data; rm -i data'
+    wait_for "the question" grep -q '? $' "$dir/terminal"
+    printf '\034'
+    wait_for "the detach" grep -q 'to return' "$dir/terminal"
+  } | script --quiet --flush --return --command 'fleet shell kiosk --name work' "$dir/terminal"
+
+  say "Ctrl-\\ has left the shell in the middle of a question. Find the session, return, and answer"
+  printf '$ fleet sessions kiosk --running\n'
+  script --quiet --return --command 'fleet sessions kiosk --running' /dev/null </dev/null
+  printf '$ fleet attach kiosk work\n'
+  : >"$dir/terminal"
+  {
+    wait_for "the question" grep -q '? $' "$dir/terminal"
+    echo n
+    wait_for "the next prompt" grep -q '\$ $' "$dir/terminal"
     echo 'exit 0'
-  } | script --quiet --flush --return --command 'fleet shell kiosk' "$dir/terminal"
+  } | script --quiet --flush --return --command 'fleet attach kiosk work' "$dir/terminal"
 }
 
 update_both() {

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 )
@@ -17,9 +18,9 @@ type configOptions struct {
 	key string
 }
 
-// parallelFlag declares the only configuration key that is not a global flag. factory.Settings reads its value.
-func parallelFlag() command.Flag {
-	return command.Int(new(int), "parallel", fanout.DefaultParallel, "").Hidden()
+// furtherKeys declares the configuration keys that are not global flags. factory.Settings reads their values.
+func furtherKeys() command.Flags {
+	return command.Flags{command.Int(new(int), "parallel", fanout.DefaultParallel, ""), new(attach.DetachKey).Flag()}.Hidden()
 }
 
 func configCommand() *command.Command {
@@ -30,7 +31,7 @@ func configCommand() *command.Command {
 		Summary: "show each setting and where its value comes from",
 		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.
 fleet help environment lists the keys and variables. This command does not contact the plane.`,
-		Flags:      command.ListFlags().With(parallelFlag()),
+		Flags:      command.ListFlags().With(furtherKeys()...),
 		Max:        1,
 		Positional: []*string{&opts.key},
 		Run:        func(_ context.Context, c *command.Call) error { return runConfig(c, opts) },
@@ -38,7 +39,7 @@ fleet help environment lists the keys and variables. This command does not conta
 }
 
 func runConfig(c *command.Call, opts configOptions) error {
-	settings, err := factory.Settings(c, parallelFlag())
+	settings, err := factory.Settings(c, furtherKeys()...)
 	if err != nil {
 		return err
 	}

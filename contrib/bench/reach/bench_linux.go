@@ -12,6 +12,7 @@
 //   - copies: copies of large and small files
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
+//   - distance: returning to a session, Ctrl-C, input, forwards and keystrokes at a round trip of 100 ms
 //   - orders: fleet run on one machine
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
@@ -68,7 +69,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
-		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}, {"meetings", meetings}} {
+		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"orders", orders}, {"meetings", meetings}} {
 		if part != "" && part != p.name {
 			continue
 		}

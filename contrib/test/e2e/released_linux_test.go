@@ -119,7 +119,14 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	// A rollback does not wait for sessions. The new agent therefore has to work with the
 	// session host of the released version, which runs this session.
 	running := before.detach("box", "while [ ! -e more ]; do sleep 0.05; done; echo done")
+	shell := before.typing("exec", "-t", "box", "--", "sh", "-c", "echo id=$FLEET_SESSION.; read word; echo got-$word")
+	shell.shows(".\r\n")
+	shell.cmd.Process.Kill()
+	_, id, _ := strings.Cut(shell.screen.String(), "id=")
+	now.fails(255, "too old", "shell", "box", "--name", "api")
 	now.must("fleet", "rollback", "box")
+	shell = now.typing("attach", "box", id[:9])
+	shell.answers("back", "got-back")
 	now.sh(h, "dana", "touch more")
 	if r := now.run("fleet", "attach", "box", running.ID); r.exit != 0 || r.out != "done\n" {
 		t.Errorf("the new agent and a session host of the released version: %s", r)

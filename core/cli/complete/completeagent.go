@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli/file"
@@ -22,6 +23,10 @@ func completeSessions(ctx context.Context, c *command.Call) (found []command.Can
 		if all, err := a.Sessions(ctx); err == nil {
 			for _, s := range all.Sessions {
 				found = append(found, command.Candidate{Word: s.ID, Description: s.State + " " + s.Argv0})
+				isListed := slices.ContainsFunc(found, func(c command.Candidate) bool { return c.Word == s.Name })
+				if s.Own && s.Name != "" && !isListed {
+					found = append(found, command.Candidate{Word: s.Name, Description: s.State + " " + s.Argv0})
+				}
 			}
 		}
 	})

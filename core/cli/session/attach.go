@@ -15,6 +15,8 @@ import (
 type attachOptions struct {
 	machine, session string
 	from             int64
+	fromSet          bool
+	detachKey        attach.DetachKey
 	input            bool
 	sshAgent         sshAgentFlag
 }
@@ -23,40 +25,46 @@ func attachCommand(via reach.Reach) *command.Command {
 	var opts attachOptions
 	return &command.Command{
 		Name:    "attach",
-		Args:    "MACHINE SESSION",
+		Args:    "MACHINE [SESSION]",
 		Summary: "connect to a session and show its output",
-		Help: `fleet shows all output that the machine keeps, or the output after the offset --from. The
-machine keeps the last 64 MiB of a running session. It keeps the latest ended sessions for a
-week. While somebody follows a command, as fleet exec does, the command waits at that limit
-until its output is read, so that no output is lost.
+		Help: `SESSION is one of your names, an ID, or the start of an ID. Without it, fleet takes your only
+running session, or lets you choose.
 
-On a terminal, or with -i, fleet passes input to the session. If the session has a terminal, Enter
-followed by ~. disconnects. An interrupt also disconnects and does not end the session. Use fleet kill to end it.`,
-		Min: 2, Max: 2,
+A terminal gets the latest output, and the program redraws its screen. A pipe or a file gets all
+that the machine keeps, which is the last 64 MiB, and so does a terminal with --from. The
+machine keeps the latest ended sessions for a week.
+
+At a terminal, or with -i, fleet passes input to the session. To leave, press Ctrl-\ or close the
+window; the program gets no input from either. Enter followed by ~. leaves too, but the program
+gets the Enter. Use fleet kill to end the session.
+
+At a terminal, fleet reconnects until you stop it. A script gives up after two minutes.`,
+		Min: 1, Max: 2,
 		Positional:  []*string{&opts.machine, &opts.session},
 		FailureExit: fault.ExecFailure,
 		Flags: command.Flags{
-			command.Int(&opts.from, "from", 0, "start at output offset `N`; -1 shows only new output"),
+			command.Int(&opts.from, "from", 0, "start at output offset `N`; -1 shows only new output").SetAnywhere(&opts.fromSet),
 			command.Bool(&opts.input, "i", "pass standard input to the session"),
 			opts.sshAgent.flag(),
+			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
 		},
 		Run: func(ctx context.Context, c *command.Call) error { return runAttach(ctx, c, via, opts) },
 	}
 }
 
-func (opts *attachOptions) check() error {
-	if err := checkSession(opts.session); err != nil {
+func (opts *attachOptions) check(c *command.Call) error {
+	if err := checkSession(opts.session); err != nil && len(c.Args) > 1 {
 		return err
 	}
 	if opts.from < -1 {
 		return fault.Usagef("--from %d is invalid: give an offset of 0 or more, or -1 for new output only", opts.from)
 	}
-	return nil
+	return opts.detachKey.Check()
 }
 
 func runAttach(ctx context.Context, c *command.Call, via reach.Reach, opts attachOptions) error {
-	if err := opts.check(); err != nil {
+	if err := opts.check(c); err != nil {
 		return err
 	}
 	agent, err := via.Agent(ctx, c, opts.machine)
@@ -64,18 +72,29 @@ func runAttach(ctx context.Context, c *command.Call, via reach.Reach, opts attac
 		return err
 	}
 	defer agent.Close()
-	session, err := agent.Session(ctx, opts.session)
+	session, err := findSession(ctx, agent, opts.session)
 	if err != nil {
 		return err
 	}
+	return attachTo(ctx, agent, session, opts)
+}
 
+func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, opts attachOptions) error {
+	opts.session = session.ID
 	running := session.State == wire.SessionRunning
 	streams := attach.Streams{
-		Session:  &opts.session,
-		Input:    running && (opts.input || command.IsTerminal(c.Stdin)),
-		Pty:      running && session.PTY,
-		HadPTY:   session.PTY,
-		SSHAgent: opts.sshAgent.forward,
+		Session:    &opts.session,
+		Input:      running && (opts.input || command.IsTerminal(agent.One.Stdin)),
+		Pty:        running && session.PTY,
+		HadPTY:     session.PTY,
+		SSHAgent:   opts.sshAgent.forward,
+		Complete:   opts.fromSet && opts.from >= 0,
+		FromOldest: !opts.fromSet,
+		Persist:    true,
+		DetachKey:  opts.detachKey,
+	}
+	if session.Own {
+		streams.Name = session.Name
 	}
 	existing := &existingSession{agent: agent, opts: opts, takesInput: streams.Input}
 	return attach.Run(ctx, agent, streams, existing.transfer)

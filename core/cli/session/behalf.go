@@ -15,7 +15,7 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 			return false
 		}
 	}
-	return fanout.NamesOne(c) && !opts.terminal && !opts.scriptSet && !c.JSONLines && opts.timeout == 0
+	return fanout.NamesOne(c) && !opts.terminal && !opts.scriptSet && !c.JSONLines && opts.timeout == 0 && !opts.name.set
 }
 
 // reportToClient lets the client of the mux count every byte of the session's output, including the missing ones. The
@@ -23,6 +23,12 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 func reportToClient(client reach.Behalf, local *agentclient.Attachment) {
 	local.Stderr = client.Stderr()
 	local.Settle = client.Flush
+	if noteSkip := local.Skipped; noteSkip != nil {
+		local.Skipped = func(from, to int64) {
+			client.Gap(to - from)
+			noteSkip(from, to)
+		}
+	}
 	noteLoss := local.Lost
 	local.Lost = func(from, to int64) {
 		client.Gap(to - from)

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/mux/quick"
 	"fleet.example/fleet/core/workstation/reach"
@@ -19,6 +20,8 @@ type execOptions struct {
 	terminal  bool
 	input     bool
 	detach    bool
+	name      nameFlag
+	detachKey attach.DetachKey
 	sshAgent  sshAgentFlag
 	place     reach.WorkDir
 	variables reach.Variables
@@ -46,7 +49,7 @@ The exit code is that of the command, or 128 plus the number of the signal that 
 but their output is discarded from a second after the command ends.
 
 The command continues if the connection is lost. It gets SIGTERM if nobody reads its output
-any more, as in a pipe to head.
+any more, as in a pipe to head. At a terminal, Ctrl-\ leaves it running: see fleet help attach.
 
 With several machines, each line of output starts with the machine's name, and the exit code
 is 3 if some failed. The first interrupt is passed to the command on every machine, and fleet
@@ -79,9 +82,13 @@ several machines, one document has the result and the output of each, as for fle
 			command.Flags{
 				fanout.GroupFlag(&opts.group),
 				command.Duration(&opts.timeout, "timeout", 0, "end the command after `D`; 0 means no limit"),
-				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
-				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
 			},
+			command.Flags{
+				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
+				opts.name.flag("call the session `NAME`; fails if you have a running session with that name"),
+				opts.detachKey.Flag(),
+				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
+			}.For("leaving and returning"),
 			execSpec.Flags(),
 		),
 		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
@@ -92,8 +99,6 @@ several machines, one document has the result and the output of each, as for fle
 // check rejects conflicting flags. "many" says that the command line selects a list of machines.
 func (opts *execOptions) check(c *command.Call, many bool) error {
 	switch {
-	case opts.terminal && opts.detach:
-		return fault.Usagef("-t and --detach exclude each other")
 	case opts.input && opts.detach:
 		return fault.Usagef("-i and --detach exclude each other")
 	case opts.sshAgent.forward && opts.detach:
@@ -104,14 +109,14 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 		return fault.Usagef("--timeout must not be negative")
 	case opts.group && opts.detach:
 		return fault.Usagef("--group and --detach exclude each other")
-	case many && opts.terminal:
+	case many && opts.terminal && !opts.detach:
 		return fault.Usagef("-t works with a single machine only")
-	case opts.terminal && c.JSONLines:
+	case opts.terminal && !opts.detach && c.JSONLines:
 		return fault.Usagef("-t and --jsonl exclude each other")
 	case opts.scriptSet && (opts.terminal || opts.input || opts.detach):
 		return fault.Usagef("--script cannot be used with -t, -i or --detach").WithHint("fleet run --script takes -i and --detach")
 	}
-	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check())
+	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check(), opts.name.check(), opts.detachKey.Check())
 }
 
 func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOptions) error {
@@ -160,10 +165,14 @@ func execRequest(c *command.Call, opts execOptions) (wire.SessionRequest, error)
 		Argv:      c.Rest,
 		Workspace: opts.place.Workspace,
 		Dir:       opts.place.Dir,
-		Stdin:     opts.input || opts.terminal,
+		Stdin:     opts.input || (opts.terminal && !opts.detach),
+		Name:      opts.name.value,
 	}
 	if opts.terminal {
 		request.PTY = &wire.PTY{Term: c.Getenv("TERM")}
+	}
+	if opts.terminal && opts.detach { // the window that attaches is not known yet
+		request.PTY = &wire.PTY{Term: cmp.Or(c.Getenv("TERM"), "xterm-256color"), Rows: 24, Cols: 80}
 	}
 	var err error
 	request.Env, err = opts.variables.Read(c, request.Stdin || opts.script == "-")
@@ -194,9 +203,15 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+	if running, err := r.opts.name.running(ctx, agent); err != nil {
+		return fanout.Outcome{}, err
+	} else if running != nil {
+		return fanout.Outcome{}, errNameTaken(agent, running)
+	}
 	ctx = reach.ShowPrepare(ctx, r.call, one, r.request.Workspace)
 	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)
 	session.behalf = r.via.Behalf
+	session.detachKey = r.opts.detachKey
 	session.timeout = r.opts.timeout
 	if resume.session != "" {
 		session.request.ID = resume.session

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
@@ -24,7 +25,7 @@ type resumePoint struct {
 }
 
 // maxUnsent is the maximum length of resumePoint.unsent, in bytes.
-const maxUnsent = 2 << 20
+const maxUnsent = 3 * frame.MaxWindow
 
 // parseRejoin parses the value of --rejoin (see quick.RejoinFlag).
 func parseRejoin(value string) (resumePoint, error) {

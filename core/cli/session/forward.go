@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/reach"
@@ -47,8 +48,9 @@ user of this computer can connect to the port.
   0:agent                                 the agent's API; see below
 
 The forward runs until you interrupt it. If the connection to the machine is lost, open
-connections through the port are lost too. New connections reach the machine again. With
---session, the forward ends when that session ends.
+connections through the port are lost too. New connections reach the machine again. At a
+terminal, fleet asks for a new meeting if it needs one. With --session, the forward ends when
+that session ends.
 
 With --reverse, PORT is on the machine's loopback interface, and TARGET is a loopback port or
 a UNIX socket of this computer. Every account on the machine can connect to the port. To admit
@@ -100,13 +102,14 @@ func runForward(ctx context.Context, c *command.Call, via reach.Reach, opts forw
 	}
 	defer agent.Close()
 	if opts.session != "" {
-		session, err := agent.Session(ctx, opts.session)
+		session, err := findSession(ctx, agent, opts.session)
 		if err != nil {
 			return err
 		}
 		if sessionEnded(*session) {
 			return fault.New(fault.Refused, wire.CodeConflict, "session %s has ended", opts.session)
 		}
+		opts.session = session.ID
 	}
 	return forwardAll(ctx, agent, plan, opts.session)
 }
@@ -141,7 +144,7 @@ func parseForwards(words []string, reverse bool) (forwardPlan, error) {
 const (
 	// maxForwarded limits the concurrent connections of one fleet forward command.
 	maxForwarded = 512
-	// followEvery is how often fleet checks whether the meeting, or the session named by --session, has ended.
+	// followEvery is how often fleet checks the connection, and the session named by --session.
 	followEvery = 2 * time.Second
 	// forwardIn is the timeout for connecting to the target.
 	forwardIn = 30 * time.Second
@@ -152,6 +155,11 @@ const (
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.One
 	f := &forwarding{call: one.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	if one.Interactive() && !one.WantsJSON() {
+		f.status = attach.NewStatusLine(one.Call, f.name)
+		defer f.status.Status("")
+		agent.Attend(f.status)
+	}
 	defer f.wg.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -178,7 +186,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 			return err
 		}
 	}
-	if session != "" || meet.IsMeeting(agent.Target) {
+	if session != "" || f.status != nil || meet.IsMeeting(agent.Target) {
 		f.wg.Go(func() { f.follow(ctx, session, cancel) })
 	}
 	<-ctx.Done()
@@ -209,6 +217,7 @@ type forwarding struct {
 	call   *command.Call
 	name   string
 	client *agentclient.Client
+	status *attach.StatusLine // nil unless a person is at the terminal
 	slots  chan struct{}
 	wg     sync.WaitGroup
 
@@ -288,7 +297,9 @@ func (f *forwarding) trouble(err error) {
 		return
 	}
 	f.lastProblem = words
-	if words != "" {
+	if f.status != nil && (words == "" || reach.Unreachable(err)) {
+		f.status.Status(words)
+	} else if words != "" {
 		f.call.Notef("fleet: %s: %s", f.name, words)
 	}
 }
@@ -305,18 +316,24 @@ func (f *forwarding) follow(ctx context.Context, session string, end context.Can
 
 // whyOver asks the machine once, and returns an error if the forward has to end. The session can be "".
 func (f *forwarding) whyOver(ctx context.Context, session string) error {
+	var err error
 	if session == "" {
-		if _, err := f.client.Identity(ctx); agentclient.LoginRefused(err) {
-			return err
+		_, err = f.client.Identity(ctx)
+	} else {
+		var s *wire.Session
+		s, err = f.client.Session(ctx, session)
+		if fault.CodeOf(err) == wire.CodeNotFound || (err == nil && sessionEnded(*s)) {
+			return fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", session)
 		}
-		return nil
 	}
-	s, err := f.client.Session(ctx, session)
 	switch {
-	case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && sessionEnded(*s):
-		return fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", session)
-	case agentclient.LoginRefused(err):
+	case err != nil && (agentclient.LoginRefused(err) || fault.Of(err).Exit == fault.HostKey):
 		return err
+	case f.status == nil:
+	case err != nil:
+		f.status.Status("not reconnected yet: " + err.Error())
+	default:
+		f.status.Status("")
 	}
 	return nil
 }

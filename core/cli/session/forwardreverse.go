@@ -96,7 +96,11 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 			}
 		})
 	}
-	f.wg.Go(func() { end(l.Serve(ctx, func(text string) { f.trouble(errors.New(text)) }, arrived)) })
+	notice := func(text string) { f.trouble(errors.New(text)) }
+	if f.status != nil {
+		notice = f.status.Status
+	}
+	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
 	return f.call.Show(view.About(machine, f.name, doc), nil, func() error {

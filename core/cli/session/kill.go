@@ -29,7 +29,7 @@ func killCommand(via reach.Reach) *command.Command {
 		Name:    "kill",
 		Args:    "MACHINE SESSION",
 		Summary: "send a signal to a session",
-		Help: "TERM asks the command to end; KILL ends it. TERM, KILL, INT, QUIT and HUP go to every process that the command has started. " +
+		Help: "SESSION is one of your names, an ID, or the start of an ID. TERM asks the command to end; KILL ends it. TERM, KILL, INT, QUIT and HUP go to every process that the command has started. " +
 			"When the command has ended, the others get ten seconds before SIGKILL. An order that gets one of these signals fails, whatever its exit code. " +
 			"Any other signal goes to the command's process group. Without --signal, a shell also gets HUP, because it ignores TERM. " +
 			"fleet waits two seconds for the end, and says if the session still runs.",
@@ -52,6 +52,13 @@ func runKill(ctx context.Context, c *command.Call, via reach.Reach, opts killOpt
 		return err
 	}
 	defer agent.Close()
+	if !wire.IsSessionID(opts.session) {
+		found, err := findSession(ctx, agent, opts.session)
+		if err != nil {
+			return err
+		}
+		opts.session = found.ID
+	}
 	session, err := agent.Signal(ctx, opts.session, signal)
 	if err != nil {
 		return err

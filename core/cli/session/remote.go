@@ -26,7 +26,8 @@ type remoteCommand struct {
 	// resume is set if this process continues a command that the mux has started.
 	resume resumePoint
 	// timeout is the command's time limit, or 0.
-	timeout time.Duration
+	timeout   time.Duration
+	detachKey attach.DetachKey
 }
 
 func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent sshAgentFlag) *remoteCommand {
@@ -57,12 +58,17 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 // returned as a *command.Exit.
 func (r *remoteCommand) run(ctx context.Context) error {
 	streams := attach.Streams{
-		Session:  &r.request.ID,
-		Input:    r.request.Stdin,
-		Pty:      r.request.PTY != nil,
-		Signals:  true,
-		HangUp:   r.request.HangUp,
-		SSHAgent: r.sshAgent.forward,
+		Session:   &r.request.ID,
+		Input:     r.request.Stdin,
+		Pty:       r.request.PTY != nil,
+		Signals:   true,
+		HangUp:    r.request.HangUp,
+		SSHAgent:  r.sshAgent.forward,
+		Name:      r.request.Name,
+		DetachKey: r.detachKey,
+	}
+	if r.behalf != nil {
+		streams.Client = r.behalf.ClientStreams()
 	}
 	if r.timeout > 0 {
 		return attach.Run(ctx, r.agent, streams, r.transferWithin)

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -27,6 +28,7 @@ type rshOptions struct {
 	checkOnly   bool
 	sshAgent    sshAgentFlag
 	noSSHAgent  bool
+	detachKey   attach.DetachKey
 	workspace   reach.WorkspaceFlag
 }
 
@@ -42,6 +44,7 @@ func rshCommand(via reach.Reach) *command.Command {
 		opts.sshAgent.flag(),
 		command.Bool(&opts.noSSHAgent, "a", "do not forward your ssh-agent"),
 		opts.workspace.FlagWithUsage("run in `WORKSPACE`"),
+		opts.detachKey.Flag(),
 		command.JSONErrorsFlag(),
 	}
 	for _, ignored := range []string{"4", "6", "C", "q", "x"} {
@@ -77,7 +80,7 @@ func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptio
 		users = append(users, word[:at])
 		word = word[at+1:]
 	}
-	if err := cmp.Or(lookup.CheckWord(word), opts.workspace.Check()); err != nil {
+	if err := cmp.Or(lookup.CheckWord(word), opts.workspace.Check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
 	if opts.checkOnly {
@@ -106,7 +109,9 @@ func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptio
 		}
 	}
 	ctx = reach.ShowPrepare(ctx, c, agent.One, request.Workspace)
-	return newRemoteCommand(agent, request, opts.forwarding()).run(ctx)
+	session := newRemoteCommand(agent, request, opts.forwarding())
+	session.detachKey = opts.detachKey
+	return session.run(ctx)
 }
 
 // forwarding returns the choice of -A, unless another argument turns forwarding off.

@@ -22,6 +22,7 @@ import (
 
 type sessionsOptions struct {
 	running bool
+	full    bool
 	watch   bool
 	since   string
 }
@@ -34,7 +35,11 @@ func sessionsCommand(via reach.Reach) *command.Command {
 		Name:    "sessions",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "list the running and ended sessions of a machine",
-		Help: `A terminal shows as much of COMMAND as fits, and a pipe gets all of it. Only --json has the scripts
+		Help: `A terminal shows each session's name, its foreground program, and the time since its last output or
+its end. The state "waiting" means that a program has rung the bell or sent a notification, and
+nobody has looked since. Meetings, fleet rsh and older sessions appear only with --full.
+
+A pipe gets all sessions, with their whole commands. Only --json has the scripts
 with which fleet itself runs a command or maintains the agent.
 
 --since reads the activity record instead: who has started which session, order, copy or
@@ -46,6 +51,7 @@ document. --jsonl prints the sessions of a machine, one per line, and then its r
 		Max: -1,
 		Flags: command.ListFlags().With(
 			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
+			command.Bool(&opts.full, "full", "list all sessions with their commands, as for a pipe"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
 			command.String(&opts.since, "since", "", "list who has done what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
@@ -81,7 +87,7 @@ func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts ses
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listSessions(ctx, one, via, opts)
 	}
-	table := func(done []fanout.Done) error { return printSessions(c, done, true) }
+	table := func(done []fanout.Done) error { return opts.print(c, done, true) }
 	return selection.Each(ctx, c, machines, list, table)
 }
 
@@ -113,13 +119,16 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	}
 	outcome := fanout.Outcome{Document: list}
 	outcome.Show = func(c *command.Call) error {
-		return printSessions(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
+		return opts.print(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
 	}
 	return outcome, nil
 }
 
-// printSessions prints a table with the sessions of one or many machines.
-func printSessions(c *command.Call, done []fanout.Done, many bool) error {
+// print prints a table with the sessions of one or many machines.
+func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many bool) error {
+	if command.IsTerminal(c.Stdout) && !opts.full {
+		return printOverview(c, done, many)
+	}
 	g := &screen.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
@@ -150,15 +159,30 @@ func sessionEnded(s wire.Session) bool {
 }
 
 func sessionWords(s wire.Session) []string {
-	exit := "-"
-	if s.Exit != nil {
-		exit = fmt.Sprint(s.Exit.Code)
-		if s.Exit.Signal != "" {
-			exit = "SIG" + s.Exit.Signal
-		}
-	}
 	up := (time.Duration(s.UptimeS) * time.Second).String()
-	text := sessionCommand(s)
+	text := sessionCommand(s) + remarks(s)
+	if s.Name != "" {
+		text += " (named " + s.Name + ")"
+	}
+	return []string{s.ID, s.State, exitWord(s), up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
+}
+
+func exitWord(s wire.Session) string {
+	switch {
+	case s.Exit == nil:
+		return "-"
+	case s.Exit.Signal != "":
+		return "SIG" + s.Exit.Signal
+	}
+	return fmt.Sprint(s.Exit.Code)
+}
+
+func isMeeting(s wire.Session) bool {
+	return s.Person != "" && len(s.Argv) == 2 && s.Argv[1] == wire.MeetingVerb
+}
+
+// remarks returns what follows a session's command in a table.
+func remarks(s wire.Session) (text string) {
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
@@ -176,7 +200,7 @@ func sessionWords(s wire.Session) []string {
 	case s.CutOff != "" && s.Exit != nil:
 		text += " (" + s.CutOff + ")"
 	}
-	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
+	return text
 }
 
 // sessionCommand returns the command that a person has asked for, without the script in which fleet has wrapped it.
@@ -185,7 +209,7 @@ func sessionCommand(s wire.Session) string {
 	if len(argv) == 0 {
 		return printable.Fit(s.Argv0, 28)
 	}
-	if s.Person != "" && len(argv) == 2 && argv[1] == wire.MeetingVerb {
+	if isMeeting(s) {
 		return wire.MeetingVerb
 	}
 	text := command.Quote(argv...)
@@ -208,7 +232,7 @@ func sessionCommand(s wire.Session) string {
 	return text
 }
 
-// changePrinter returns a function that prints each session that has changed. The comparison ignores the uptime.
+// changePrinter returns a function that prints each session that has changed. The comparison ignores times and titles.
 func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wire.Sessions) error {
 	shown := map[string]string{} // the state of each session in the last list, by session ID
 	return func(list *wire.Sessions) error {
@@ -220,6 +244,8 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 			}
 			still := s
 			still.UptimeS = 0
+			still.Unread = false
+			still.SessionStatus = wire.SessionStatus{Alert: s.Alert}
 			still.Exit = nil // Exit is a pointer, so compare its value separately
 			now := fmt.Sprintf("%+v %+v", still, s.Exit)
 			shown[s.ID] = now
@@ -237,14 +263,6 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 		}
 		return nil
 	}
-}
-
-// checkSession refuses an argument that is not a session ID.
-func checkSession(word string) error {
-	if !wire.IsSessionID(word) {
-		return fault.Usagef("%q is not a session ID such as s_a2b3c4d5e6", word).WithHint("fleet sessions lists the sessions of a machine")
-	}
-	return nil
 }
 
 // checkAllAtOnce checks that all selected machines can run at once under --parallel. Commands that run until

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/client/agentclient"
@@ -13,9 +14,11 @@ import (
 )
 
 type shellOptions struct {
-	machine  string
-	sshAgent sshAgentFlag
-	place    reach.WorkDir
+	machine   string
+	sshAgent  sshAgentFlag
+	name      nameFlag
+	detachKey attach.DetachKey
+	place     reach.WorkDir
 }
 
 func shellCommand(via reach.Reach) *command.Command {
@@ -24,17 +27,22 @@ func shellCommand(via reach.Reach) *command.Command {
 		Name:    "shell",
 		Args:    "MACHINE",
 		Summary: "open a login shell on a machine",
-		Help:    "To disconnect, press Enter and then type ~. (a tilde and a period). The shell keeps running, and you can return to it with fleet attach. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
+		Help:    "To leave, press Ctrl-\\ or close the window. The shell keeps running. To return, repeat the command with the same --name, or use fleet attach, whose help has the details. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
 		Min:     1, Max: 1,
 		Positional:  []*string{&opts.machine},
 		FailureExit: fault.ExecFailure,
-		Flags:       command.Flags{opts.sshAgent.flag(), command.JSONErrorsFlag()}.With(opts.place.Flags()...),
-		Run:         func(ctx context.Context, c *command.Call) error { return runShell(ctx, c, via, opts) },
+		Flags: command.Flags{
+			opts.name.flag("return to your running session `NAME`, or start a shell with that name"),
+			opts.sshAgent.flag(),
+			opts.detachKey.Flag(),
+			command.JSONErrorsFlag(),
+		}.With(opts.place.Flags()...),
+		Run: func(ctx context.Context, c *command.Call) error { return runShell(ctx, c, via, opts) },
 	}
 }
 
 func runShell(ctx context.Context, c *command.Call, via reach.Reach, opts shellOptions) error {
-	if err := opts.place.Check(); err != nil {
+	if err := cmp.Or(opts.place.Check(), opts.name.check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
 	agent, err := via.Agent(ctx, c, opts.machine)
@@ -42,9 +50,29 @@ func runShell(ctx context.Context, c *command.Call, via reach.Reach, opts shellO
 		return err
 	}
 	defer agent.Close()
+	err = startOrReturn(ctx, c, agent, opts)
+	if fault.CodeOf(err) == wire.CodeExists { // another window may have started the shell just now
+		err = startOrReturn(ctx, c, agent, opts)
+	}
+	return err
+}
 
+func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opts shellOptions) error {
+	switch running, err := opts.name.running(ctx, agent); {
+	case err != nil:
+		return err
+	case running == nil:
+	case !command.IsTerminal(c.Stdin): // a script would type into whatever runs there
+		return errNameTaken(agent, running)
+	case opts.place.Workspace != "" && opts.place.Workspace != running.Workspace:
+		return errNameTaken(agent, running)
+	default:
+		return attachTo(ctx, agent, running, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
+	}
 	shell := &loginShell{agent: agent, opts: opts, id: wire.NewSessionID(), terminal: command.IsTerminal(c.Stdin)}
 	streams := attach.Streams{Session: &shell.id, Input: true, Pty: shell.terminal, Signals: true, SSHAgent: opts.sshAgent.forward}
+	streams.Name = opts.name.value
+	streams.DetachKey = opts.detachKey
 	return attach.Run(ctx, agent, streams, shell.transfer)
 }
 
@@ -61,6 +89,7 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 	one := s.agent.One
 	request := wire.SessionRequest{
 		ID:        s.id,
+		Name:      s.opts.name.value,
 		Shell:     true,
 		Env:       sessionEnv(s.agent, nil),
 		Workspace: s.opts.place.Workspace,

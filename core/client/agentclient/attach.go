@@ -5,10 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"io/fs"
-	"math"
 	"net/http"
 	"net/http/httptrace"
 	"sync"
@@ -37,6 +34,11 @@ type Attachment struct {
 	Terminal bool
 	// StderrTerminal is like Terminal, but applies only to Stderr.
 	StderrTerminal bool
+	// Watched says that all output goes to a person's terminal, so the command need not wait for this client.
+	Watched bool
+	// Skipped, if set, lets the machine leave out old output, at the start and when this client falls far behind. It is
+	// called for each gap, and must leave the terminal in its default modes.
+	Skipped func(from, to int64)
 
 	// From is the offset of the first output byte that Run writes. Set it when resuming an existing session.
 	From int64
@@ -64,6 +66,9 @@ type Attachment struct {
 
 // DefaultPatience is the default reconnect timeout. It is long enough for a laptop to change networks.
 const DefaultPatience = 2 * time.Minute
+
+// Forever is the patience of a client that reconnects until its context ends.
+const Forever = 100 * 365 * 24 * time.Hour
 
 // lastAck limits how long the client tries to send its last acknowledgement before it disconnects.
 const lastAck = 100 * time.Millisecond
@@ -216,6 +221,7 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 		return nil, from, err
 	}
 	f := newFollower(a, from)
+	f.joins = true
 	if a.Terminal || a.StderrTerminal {
 		f.replay = &replay{}
 	}
@@ -237,6 +243,7 @@ type follower struct {
 
 	replay      *replay // strips terminal queries from replayed output; nil if not needed
 	replayEnd   int64   // offset at which replayed output ends and live output begins
+	joins       bool    // the session is older than this attachment
 	reconnected bool    // true after a reconnect; output missed in between is treated as replayed
 }
 
@@ -282,6 +289,11 @@ func newFollower(a Attachment, from int64) *follower {
 // attach returns the Attach frame, which is the first frame on each connection.
 func (f *follower) attach() []byte {
 	req := frame.AttachRequest{From: f.at, Client: f.input.writer, Rows: f.Size.Rows, Cols: f.Size.Cols}
+	req.Terminal = f.Watched
+	req.Tail = f.Skipped != nil
+	req.Redraw = req.Tail && (f.joins || f.reconnected)
+	req.Reconnect = f.reconnected
+	req.Confirms = true
 	if f.Stdin != nil {
 		req.Writer = f.input.writer
 	}
@@ -350,7 +362,7 @@ func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, e
 		switch {
 		case err == nil:
 			return s, nil
-		case isMissing(err):
+		case isMissing(err), fault.Of(err).Exit == fault.HostKey:
 			return nil, err
 		case LoginRefused(err), time.Now().After(f.back.deadline):
 			return nil, f.connectionLost(id, err)
@@ -375,171 +387,3 @@ func (f *follower) notice(text string) {
 type finalError struct{ err error }
 
 func (e *finalError) Error() string { return e.err.Error() }
-
-// serve relays input and output over s until the connection breaks or the session ends.
-func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, error) {
-	stop := context.AfterFunc(ctx, func() {
-		limit := time.AfterFunc(lastAck, func() { s.Close() })
-		defer limit.Stop()
-		s.Write(frame.AppendOffset(nil, frame.Ack, math.MaxInt64)) // tells the session host to keep no output for this client
-		s.Close()
-	})
-	defer stop()
-	defer s.Close()
-	f.use = false
-	if !s.begun {
-		if _, err := s.Write(f.attach()); err != nil {
-			return nil, err
-		}
-	}
-	t, p, err := s.Next()
-	if err != nil {
-		return nil, err
-	}
-	if t == frame.Error {
-		return nil, refusedFrame(p)
-	}
-	var attached frame.AttachedAnswer
-	if t != frame.Attached || frame.ParseJSON(p, &attached) != nil {
-		return nil, &finalError{frame.ErrMalformed}
-	}
-	if f.at < 0 {
-		f.at = attached.End
-	}
-	if f.at > attached.End {
-		return nil, &finalError{fault.New(fault.NotFound, "output_missing", "cannot start at offset %d: the output of the session ends at offset %d", f.at, attached.End).
-			WithHint("to see all output that still exists, run fleet attach without --from")}
-	}
-	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
-		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
-	}
-	if f.Terminal && attached.PTY && f.reconnected && f.replay == nil {
-		f.replay = &replay{}
-	}
-	f.use, f.replayEnd = true, attached.End
-	f.giveUp = time.Time{}
-	f.connected(true)
-	f.begun.Do(func() {
-		if f.Stdin != nil {
-			go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
-		}
-	})
-	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}
-	var wg sync.WaitGroup
-	defer func() {
-		close(up.done)
-		s.Close() // unblocks the uplink if it is stuck in a write
-		wg.Wait()
-	}()
-	wg.Go(func() {
-		if up.run(attached.Stdin) != nil {
-			up.closeWhenSilent()
-		}
-	})
-	return f.receive(s, up, max(attached.AckEvery, frame.MaxData))
-}
-
-func refusedFrame(p []byte) error {
-	var e frame.ErrorDetail
-	if err := frame.ParseJSON(p, &e); err != nil {
-		return &finalError{err}
-	}
-	return &finalError{fault.New(fault.Failure, e.Code, "the session host refused the connection: %s", e.Message)}
-}
-
-// receive writes the output until the session ends.
-func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitStatus, error) {
-	acked := f.at
-	for {
-		if !s.Whole() {
-			if err := f.settle(); err != nil {
-				return nil, err
-			}
-		}
-		up.reads.Add(1)
-		t, p, err := s.Next()
-		up.reads.Add(1)
-		if err != nil {
-			if err == io.EOF {
-				err = io.ErrUnexpectedEOF
-			}
-			return nil, err
-		}
-		switch t {
-		case frame.Stdout, frame.Stderr:
-			offset, data, err := frame.ParseData(p)
-			if err != nil {
-				return nil, &finalError{err}
-			}
-			if offset != f.at {
-				return nil, &finalError{fmt.Errorf("%w: the output starts at offset %d instead of %d", frame.ErrMalformed, offset, f.at)}
-			}
-			w := f.Stdout
-			if t == frame.Stderr {
-				w = f.Stderr
-			}
-			if w != nil {
-				f.wrote = true
-				shown := data
-				if f.Terminal || t == frame.Stderr {
-					shown = f.withoutQueries(data)
-				}
-				if _, err := w.Write(shown); err != nil {
-					return nil, &finalError{unwritten(err)}
-				}
-			}
-			f.at += int64(len(data))
-		case frame.Lost:
-			from, to, err := frame.ParseLost(p)
-			if err != nil || from != f.at {
-				return nil, &finalError{frame.ErrMalformed}
-			}
-			if f.Lost != nil {
-				f.Lost(from, to)
-			}
-			f.at = to
-		case frame.StdinAck:
-			offset, err := frame.ParseOffset(p)
-			if err != nil {
-				return nil, &finalError{err}
-			}
-			f.input.acknowledged(offset)
-		case frame.Pong:
-			f.pending.confirm()
-		case frame.Exit:
-			var exit frame.ExitStatus
-			if err := frame.ParseJSON(p, &exit); err != nil {
-				return nil, &finalError{err}
-			}
-			return &exit, f.settle()
-		case frame.Error:
-			return nil, refusedFrame(p)
-		}
-		if f.at-acked >= ackEvery {
-			acked = f.at
-			up.ack(acked)
-		}
-	}
-}
-
-// settle calls Settle if output was written since the last call.
-func (f *follower) settle() error {
-	if f.Settle == nil || !f.wrote {
-		return nil
-	}
-	f.wrote = false
-	if err := f.Settle(); err != nil {
-		return &finalError{unwritten(err)}
-	}
-	return nil
-}
-
-// unwritten returns an ErrOutput for a failed write. It leaves out the path of the file, because
-// that is always /dev/stdout or /dev/stderr.
-func unwritten(err error) error {
-	var path *fs.PathError
-	if errors.As(err, &path) {
-		err = path.Err
-	}
-	return fmt.Errorf("%w: %w", ErrOutput, err)
-}

@@ -465,11 +465,16 @@ type Stream struct {
 	Session string
 	rw      io.ReadWriteCloser
 	begun   bool // true if the Attach frame was already sent along with the HTTP request
+	writing sync.Mutex
 	*frame.Reader
 }
 
-// Write sends encoded frames.
-func (s *Stream) Write(b []byte) (int, error) { return s.rw.Write(b) }
+// Write sends encoded frames. Unlike the Write of an SSH channel, it is safe for concurrent use.
+func (s *Stream) Write(b []byte) (int, error) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.rw.Write(b)
+}
 
 // Close closes the connection. The session continues.
 func (s *Stream) Close() error { return s.rw.Close() }

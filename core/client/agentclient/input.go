@@ -40,7 +40,10 @@ func (u *uplink) run(sent int64) error {
 		}
 	}
 	eofSent := false
+	heartbeat := time.NewTicker(frame.Heartbeat)
+	defer heartbeat.Stop()
 	for {
+		u.f.input.sent.Store(sent)
 		chunk, eof, more := u.f.input.from(sent)
 		buf = buf[:0]
 		switch {
@@ -57,6 +60,8 @@ func (u *uplink) run(sent int64) error {
 				return nil
 			case <-more:
 				continue
+			case <-heartbeat.C:
+				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
 			case offset := <-u.acks:
 				buf = frame.AppendOffset(buf, frame.Ack, offset)
 			case sig := <-u.f.Signals:
@@ -116,7 +121,10 @@ type sendBuffer struct {
 
 	former int64 // input bytes read by the client process that this one replaces (see Attachment.Input)
 
+	sent atomic.Int64 // the offset up to which the uplink has written
+
 	mu      sync.Mutex
+	window  int   // limits len(buf)
 	skip    int64 // bytes that fill() must drop, because the session host already has them
 	base    int64 // offset of buf[0]
 	buf     []byte
@@ -126,7 +134,7 @@ type sendBuffer struct {
 }
 
 func newSendBuffer() *sendBuffer {
-	return &sendBuffer{writer: rand.Text()[:16], changed: make(chan struct{})}
+	return &sendBuffer{writer: rand.Text()[:16], window: frame.Window, changed: make(chan struct{})}
 }
 
 func (b *sendBuffer) signal() {
@@ -134,13 +142,30 @@ func (b *sendBuffer) signal() {
 	b.changed = make(chan struct{})
 }
 
-// fill copies r into the buffer. It pauses while frame.Window bytes are unacknowledged.
+// setWindow takes the window that a session host has announced, or 0.
+func (b *sendBuffer) setWindow(announced int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.window = min(max(announced, frame.Window), frame.MaxWindow)
+}
+
+// unsentFrame returns the next Stdin frame, or nil. The session host drops a duplicate.
+func (b *sendBuffer) unsentFrame() []byte {
+	sent := b.sent.Load()
+	chunk, _, _ := b.from(sent)
+	if len(chunk) == 0 {
+		return nil
+	}
+	return frame.AppendData(nil, frame.Stdin, sent, chunk)
+}
+
+// fill copies r into the buffer. It pauses while a window of input is unacknowledged.
 func (b *sendBuffer) fill(r io.Reader) {
 	p := make([]byte, frame.MaxData)
 	for {
 		n, err := r.Read(p)
 		b.mu.Lock()
-		for len(b.buf)+n > frame.Window && !b.stopped {
+		for len(b.buf)+n > b.window && !b.stopped {
 			ch := b.changed
 			b.mu.Unlock()
 			<-ch
@@ -191,7 +216,7 @@ func (b *sendBuffer) acknowledged(offset int64) {
 		return
 	}
 	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
-	b.buf = append(b.buf[:0], b.buf[min(n, int64(len(b.buf))):]...)
+	b.buf = b.buf[min(n, int64(len(b.buf))):]
 	b.base = offset
 	b.signal()
 }

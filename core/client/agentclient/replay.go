@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+
+	"fleet.example/fleet/core/text/ansi"
 )
 
 // replay removes terminal queries from old output of a session. A terminal answers a query such as
@@ -15,6 +17,7 @@ import (
 type replay struct {
 	partial   []byte   // the incomplete escape sequence read so far, if any
 	reporting []string // the entries of reportingModes that the replayed output has enabled
+	margins   bool     // the replayed output has set a scrolling region
 }
 
 const (
@@ -98,6 +101,8 @@ func (r *replay) sequence(s []byte) []byte {
 	switch function {
 	case "n", "?n", "c", ">c", "=c", "t", "x", "$p", "?$p", ">q", "?u", "?S", "?m", "?g", "$w", "$u", "&u", "*y", "'|", `"v`, "#R", "#|":
 		return nil
+	case "r":
+		r.margins = true
 	case "?h", "?l":
 		var others []string
 		for mode := range strings.SplitSeq(string(s[3:len(s)-1]), ";") {
@@ -136,6 +141,9 @@ func (f *follower) withoutQueries(data []byte) []byte {
 	old := max(0, min(int64(len(data)), f.replayEnd-f.at))
 	out := f.replay.filter(data[:old])
 	if f.at+old >= f.replayEnd {
+		if f.replay.margins && f.joins && !f.reconnected && f.Skipped != nil { // the region was meant for another window
+			out = append(out, ansi.ResetMargins...)
+		}
 		out = append(append(out, f.replay.end()...), data[old:]...)
 		f.replay = nil
 	}

@@ -18,10 +18,6 @@ import (
 // ErrNoReverse means that agentd is too old for reverse forwards.
 var ErrNoReverse = errors.New("the machine's agent is too old for a reverse forward")
 
-// reversePatience is how long a Listener keeps trying to reconnect. It is long so that a reverse forward
-// survives a laptop's sleep, as a local forward does.
-const reversePatience = 30 * 24 * time.Hour
-
 // Listener is a port or socket on a machine. Connections to it are forwarded to this client.
 type Listener struct {
 	// Address is the listening address, as reported by the machine.
@@ -54,7 +50,7 @@ func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen
 // Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
 // a lost connection, Serve listens again at the same address, and tells the person through notice().
 func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
-	p := persistent{patience: reversePatience, notice: notice}
+	p := persistent{patience: Forever, notice: notice}
 	return p.run(ctx, func() (_ bool, err error) {
 		conn := l.first
 		if l.first = nil; conn == nil {

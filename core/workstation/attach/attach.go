@@ -1,8 +1,10 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
 	"os"
 	"os/signal"
 	"strings"
@@ -17,6 +19,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/text/ansi"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux/quick"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -29,6 +34,30 @@ type Streams struct {
 	Signals  bool    // pass the first interrupt to the command
 	SSHAgent bool    // the person gave -A, which the command for returning to the session repeats
 	HangUp   bool    // the session ends with this process, so there is no way to return to it
+	// Complete says that even a terminal must get all output.
+	Complete bool
+	// FromOldest says that the output begins with the oldest byte that the machine still has, so a missing start is no error.
+	FromOldest bool
+	// Persist keeps reconnecting for a person at a terminal, even if the session has no terminal.
+	Persist   bool
+	Name      string // the session's name, if the person can return with it
+	DetachKey DetachKey
+	// Client describes the streams of the process for which the mux runs the command.
+	Client quick.Streams
+}
+
+// isWatched reports whether all output of the session goes straight to a terminal.
+func (s Streams) isWatched(one *fanout.One) bool {
+	stderr := s.Pty || s.HadPTY || command.IsTerminal(one.Err) || s.Client&quick.StderrTerminal != 0
+	return !s.HangUp && command.IsTerminal(one.Out) && stderr
+}
+
+// forwards reports whether the command gets a signal. A terminal that is not in raw mode turns the default detach key into
+// SIGQUIT.
+func (s Streams) forwards(c *command.Call, sig os.Signal) bool {
+	typed := command.IsTerminal(c.Stdin) || s.Client&quick.StdinTerminal != 0
+	isDetachKey := sig == syscall.SIGQUIT && typed && !s.HangUp && s.DetachKey.key() == ansi.Control('\\')
+	return s.Signals && !isDetachKey
 }
 
 // Transfer starts or joins a session, and carries data between the session and the local streams until the session or
@@ -41,7 +70,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	c := agent.One.Call
 	ctx, disconnect := context.WithCancelCause(context.WithoutCancel(parent))
 	defer disconnect(nil)
-	forwarded, stopSignals := catchSignals(c, streams.Signals, disconnect)
+	forwarded, stopSignals := catchSignals(c, streams, disconnect)
 	defer stopSignals()
 	if err := parent.Err(); err != nil {
 		return err // the interrupt came before the command was started
@@ -49,19 +78,39 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 
 	local := localStreams(agent, streams)
 	local.Signals = forwarded
-	modes := &modeTracker{w: local.Stdout}
+	shown := &display{w: local.Stdout}
 	if local.Terminal && (streams.Pty || streams.HadPTY) {
-		local.Stdout = modes
+		local.Stdout = shown
 	}
+	missed := &gaps{agent: agent, streams: streams, display: shown}
+	local.Lost = missed.lost
+	if local.Watched && !streams.Complete {
+		local.Skipped = missed.skip
+	}
+	status := NewStatusLine(c, agent.Target.Name())
+	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
-	if streams.Pty && command.IsTerminal(c.Stdin) {
+	switch {
+	case !command.IsTerminal(c.Stdin):
+	case streams.Pty:
+		// A pipe may lead to the terminal, as tee does, and the terminal would then answer old queries.
+		local.Terminal = local.Terminal || (streams.FromOldest && !isFile(agent.One.Out))
 		var err error
-		if restoreTerminal, err = terminal(c, &local, disconnect); err != nil {
+		if restoreTerminal, err = terminal(c, &local, streams.DetachKey, status, disconnect); err != nil {
 			return err
 		}
 		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
 			c.Stderr.Printf("fleet: %s: %s\r\n", agent.Target.Name(), text)
 		}
+	case streams.Input:
+		input := &terminalInput{terminal: c.Stdin, leave: disconnect}
+		local.Stdin = input
+		local.Connected = func(bool) { status.connected(&input.question) }
+	}
+	if c.Interactive() && !c.WantsJSON() && (streams.Pty || streams.Persist) {
+		local.Patience = agentclient.Forever
+		local.Notice = status.Status
+		agent.Attend(status)
 	}
 	// Catch SIGPIPE, so that writing to a closed pipe returns an error instead of killing this process. fleet
 	// still has to terminate the command and restore the terminal.
@@ -70,15 +119,29 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	defer signal.Stop(broken)
 
 	exit, err := awaitTransfer(ctx, transfer, local)
+	status.setQuestion(false, "")
 	restoreTerminal() // leave raw mode first, or the messages below would be misaligned
 	// Reset the terminal modes only after a failure, because commands such as tput change them on purpose.
 	if err != nil || exit.Gone || exit.Code != 0 {
-		modes.reset()
+		shown.reset()
 	}
+	missed.summarize()
 	if err != nil {
 		return explainFailure(agent, streams, err, context.Cause(ctx))
 	}
+	if err := missed.check(exit); err != nil && !local.Watched {
+		return err
+	}
 	return explainExit(agent, exit)
+}
+
+func isFile(w io.Writer) bool {
+	file, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	st, err := file.Stat()
+	return err == nil && st.Mode().IsRegular()
 }
 
 // Follow prints a session's output from its start until the session ends. An interrupt only disconnects.
@@ -87,7 +150,7 @@ func Follow(ctx context.Context, agent *reach.Agent, session string) error {
 		exit, _, err := agent.Attach(ctx, session, 0, local)
 		return exit, err
 	}
-	return Run(ctx, agent, Streams{Session: &session}, transfer)
+	return Run(ctx, agent, Streams{Session: &session, Complete: true, FromOldest: true}, transfer)
 }
 
 // localStreams returns the command's streams as the local end of a session.
@@ -100,9 +163,7 @@ func localStreams(agent *reach.Agent, streams Streams) agentclient.Attachment {
 		Terminal:       command.IsTerminal(one.Stdout),
 		StderrTerminal: command.IsTerminal(one.Stderr),
 		Notice:         agent.NoteConnection,
-		Lost: func(from, to int64) {
-			one.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
-		},
+		Watched:        streams.isWatched(one),
 	}
 	if streams.Input {
 		local.Stdin = one.Stdin
@@ -181,7 +242,7 @@ func returnCommand(machine string, streams Streams) string {
 	if streams.SSHAgent {
 		start += "-A "
 	}
-	return start + command.Quote(machine) + " " + *streams.Session
+	return start + command.Quote(machine) + " " + command.Quote(cmp.Or(streams.Name, *streams.Session))
 }
 
 // noProgram is the shell's exit code for "command not found".
@@ -217,8 +278,8 @@ func awaitTransfer(ctx context.Context, transfer Transfer, local agentclient.Att
 }
 
 // catchSignals handles interrupts as interrupt.Rule says, until stop() is called. The channel carries the name of a
-// signal for the remote command. If mayForward is false, every interrupt disconnects.
-func catchSignals(c *command.Call, mayForward bool, disconnect context.CancelCauseFunc) (forwarded <-chan string, stop func()) {
+// signal for the remote command. Without streams.Signals, every interrupt disconnects.
+func catchSignals(c *command.Call, streams Streams, disconnect context.CancelCauseFunc) (forwarded <-chan string, stop func()) {
 	caught := make(chan os.Signal, 4)
 	names := make(chan string, 1) // the rule forwards one signal at most
 	done := make(chan struct{})
@@ -232,7 +293,7 @@ func catchSignals(c *command.Call, mayForward bool, disconnect context.CancelCau
 				return
 			case sig := <-caught:
 				action := rule.Next(sig)
-				if action == interrupt.Forward && mayForward {
+				if action == interrupt.Forward && streams.forwards(c, sig) {
 					names <- strings.TrimPrefix(unix.SignalName(sig.(syscall.Signal)), "SIG")
 				} else if action != interrupt.Ignore {
 					disconnect(context.Canceled)

@@ -50,7 +50,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		var got chan<- os.Signal
 		c := &command.Call{Signals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
 		ctx, cancel := context.WithCancelCause(t.Context())
-		passed, stop := catchSignals(c, true, cancel)
+		passed, stop := catchSignals(c, Streams{Signals: true}, cancel)
 		defer stop()
 		got <- syscall.SIGTERM
 		got <- syscall.SIGTERM

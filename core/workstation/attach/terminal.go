@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
-	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/term"
@@ -19,9 +17,9 @@ import (
 var errTerminal = errors.New("cannot use the terminal")
 
 // terminal prepares the person's terminal for a session. It switches to raw mode once the session is
-// connected, and forwards window size changes. It also watches the input for the detach sequence (see escape).
+// connected, and forwards window size changes. It also watches the input for the detach key (see keyboard).
 // restore() returns the terminal to its previous state.
-func terminal(c *command.Call, at *agentclient.Attachment, cancel context.CancelCauseFunc) (restore func(), err error) {
+func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, status *StatusLine, cancel context.CancelCauseFunc) (restore func(), err error) {
 	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
 	size := func() (s agentclient.Size) {
 		if cols, rows, err := term.GetSize(fd); err == nil {
@@ -34,8 +32,6 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
 	c.AtAbort(func() { term.Restore(fd, state) })
-	// Set Terminal even if the output is piped, because it may still reach the terminal, for example through tee.
-	at.Terminal = true
 	if c.Typing != nil {
 		c.Typing()
 	}
@@ -61,10 +57,11 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 	}()
 	at.Size = size()
 	at.Sizes = sizes
-	input := &escape{r: c.Stdin, lineStart: true, leave: cancel}
+	input := &keyboard{r: c.Stdin, detach: detach.key(), leave: cancel}
 	at.Stdin = input
 	raw := false
 	at.Connected = func(connected bool) {
+		status.connected(&input.question)
 		input.offline.Store(!connected)
 		if connected && !raw {
 			raw = true
@@ -79,57 +76,4 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 		<-ended
 		term.Restore(fd, state)
 	}, nil
-}
-
-// escape filters terminal input. As in ssh(1), typing Enter, a tilde and a dot detaches from the session, and
-// two tildes after Enter send a single tilde. Ctrl-C normally goes to the command, but detaches if the
-// connection to the machine is down.
-type escape struct {
-	r         io.Reader
-	lineStart bool        // the next character is the first one of a line
-	tilde     bool        // the last character was a tilde at the start of a line
-	offline   atomic.Bool // true while the connection to the machine is down
-	leave     context.CancelCauseFunc
-}
-
-const ctrlC = 3
-
-// The terminal sends these sequences when it gains or loses focus. They are not treated as keystrokes.
-const focusIn, focusOut = "\x1b[I", "\x1b[O"
-
-func (e *escape) Read(p []byte) (int, error) {
-	if len(p) < 2 {
-		return 0, io.ErrShortBuffer
-	}
-	for {
-		n, err := e.r.Read(p[:len(p)/2])
-		if string(p[:n]) == focusIn || string(p[:n]) == focusOut {
-			return n, err
-		}
-		out := make([]byte, 0, 2*n)
-		for _, b := range p[:n] {
-			switch {
-			case b == ctrlC && e.offline.Load():
-				e.leave(agentclient.ErrInterrupted)
-				return 0, agentclient.ErrDetached
-			case e.tilde && b == '.':
-				e.leave(agentclient.ErrDetached)
-				return 0, agentclient.ErrDetached // not io.EOF, because the session continues
-			case e.tilde:
-				e.tilde, e.lineStart = false, false
-				out = append(out, '~')
-				if b == '~' {
-					continue
-				}
-			case e.lineStart && b == '~':
-				e.tilde = true
-				continue
-			}
-			out = append(out, b)
-			e.lineStart = b == '\r' || b == '\n'
-		}
-		if len(out) > 0 || err != nil {
-			return copy(p, out), err
-		}
-	}
 }

@@ -156,6 +156,33 @@ func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key s
 	return p.Login().KeepKey(ctx, public.Key)
 }
 
+// CanRenewLogin reports whether a person has logged in on this computer before, and is the one who acts.
+func (f *Factory) CanRenewLogin() bool {
+	p, err := f.Plane()
+	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil && p.Login().Key() != ""
+}
+
+// RenewLogin logs in again with the key of the last login. The person must have agreed.
+func (f *Factory) RenewLogin() error {
+	p, err := f.Plane()
+	if err != nil {
+		return err
+	}
+	client, err := f.planeClient(p)
+	if err != nil {
+		return err
+	}
+	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.call, p)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().Key() {
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key of your last login").WithSteps(remedy.Fix("", "login", p.URL()))
+	}
+	return logIn(f.call, p, client, key)
+}
+
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
 func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {

@@ -83,7 +83,7 @@ func unlinked(word string, p *operator.Plane, err error) error {
 		names[i] = l.Name
 	}
 	f := fault.Of(err)
-	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %s", printable.Line(word), f.Msg).
+	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
 		WithHint("%s", lookup.DidYouMean(word, names, f.Hint))
 }
 

@@ -6,7 +6,9 @@
 //     SSH refuses a team member's login. A wrong host key never leads to a meeting, and neither does a link through sudo.
 //   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
-//   - A command that has begun its work never asks for another meeting. If its meeting ends, it fails.
+//   - A command that has begun its work asks for another meeting only while a person attends it, and only if the last one
+//     has run out. A meeting that somebody has ended or refused ends the command.
+//   - fleet renews a login only after the person has agreed.
 //   - A command withdraws the orders that it has submitted and not used.
 //
 // The package must not know what a command asks of an agent.
@@ -20,6 +22,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -40,7 +43,7 @@ import (
 func Commands(links reach.Reach, build func(reach.Reach) []*command.Command) []*command.Command {
 	m := &meeter{links: links, failed: map[string]error{}, unused: map[string]*operator.Meeting{}}
 	via := links
-	via.Find = m.find
+	via.Find = m.findWithLogin
 	via.Open = m.open
 	commands := build(via)
 	addFlags(commands)
@@ -63,8 +66,12 @@ type meeter struct {
 
 	mu     sync.Mutex // held while the command asks for meetings
 	client *ordering.Client
+	stale  bool // the client has an old login or state
 	asked  bool
 	failed map[string]error // why a machine has got no order
+
+	person   atomic.Pointer[reach.Person] // see lasting.Attend
+	mayLogIn atomic.Bool                  // the person has agreed, and the plane has not answered yet
 
 	unusedMu sync.Mutex
 	unused   map[string]*operator.Meeting // asked for by this command, and not connected yet
@@ -107,17 +114,26 @@ func (m *meeter) find(ctx context.Context, c *command.Call, word string) (lookup
 }
 
 // openClient sets m.client. The caller holds m.mu.
-func (m *meeter) openClient(c *command.Call) (err error) {
-	if m.client != nil {
+func (m *meeter) openClient(c *command.Call) error {
+	if m.client != nil && !m.stale {
 		return nil
 	}
-	if m.client, err = ordering.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c).SignKey); err != nil {
+	client, err := ordering.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c).SignKey)
+	if err != nil {
 		return err
 	}
-	c.AtEnd(func() {
-		m.withdrawUnused()
+	if m.client != nil {
 		m.client.Close()
-	})
+	} else {
+		c.AtEnd(func() {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.withdrawUnused()
+			m.client.Close()
+		})
+	}
+	m.client = client
+	m.stale = false
 	return nil
 }
 
@@ -133,6 +149,15 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machi
 		t.Close()
 		c.Notef("fleet: SSH refuses your login at %s, so fleet meets %s at the depot", machine.Link.Host, machine.Label())
 	}
+	t, err := m.meetWithLogin(ctx, c, machine)
+	if err != nil {
+		return nil, err
+	}
+	return newLasting(m, t), nil
+}
+
+// meet connects at the stored meeting, or else at a new one.
+func (m *meeter) meet(ctx context.Context, c *command.Call, machine lookup.Machine) (*target, error) {
 	p, err := factory.Of(c).Plane()
 	if err != nil {
 		return nil, err
@@ -280,7 +305,7 @@ func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine look
 	if machine.Link == nil {
 		asking = "no link to " + machine.Label() + "; asking it"
 	}
-	c.Notef("fleet: %s to meet you at the depot (its next check is in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
+	m.notef(c, "%s to meet you at the depot (its next check is in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
 	return nil
 }
 

@@ -30,6 +30,10 @@ const (
 	askPlaneAfter = 500 * time.Millisecond
 	// comeWithin is how long a machine that has started its meeting has to come to the depot.
 	comeWithin = time.Minute
+	// explainAfter is how long a connection may take before fleet says that it cannot ask the plane. It gives up after
+	// withoutPlane, which leaves time for a second key exchange.
+	explainAfter = 2 * time.Second
+	withoutPlane = 15 * time.Second
 	// useEvery is how often a command uses its meeting, so that a forward without connections keeps it open.
 	useEvery = time.Minute
 )
@@ -37,6 +41,7 @@ const (
 // target is a reach.Target at a meeting.
 type target struct {
 	reach.Target
+	meeter  *meeter
 	call    *command.Call
 	plane   *operator.Plane
 	machine lookup.Machine
@@ -48,12 +53,12 @@ type target struct {
 
 // IsMeeting reports whether a target is at a meeting. Unlike a link, a meeting can end for good.
 func IsMeeting(t reach.Target) bool {
-	_, is := t.(*target)
+	_, is := t.(*lasting)
 	return is
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
-func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (reach.Target, error) {
+func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (*target, error) {
 	key, err := p.Machines().Key(machine.ID)
 	if err != nil {
 		return nil, err
@@ -67,7 +72,7 @@ func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operato
 	if err != nil {
 		return nil, err
 	}
-	t := &target{Target: inner, call: c, plane: p, machine: machine, meeting: meeting}
+	t := &target{Target: inner, meeter: m, call: c, plane: p, machine: machine, meeting: meeting}
 	if err := t.connectWhileWatching(ctx, true, t.awaitMachine); err != nil {
 		inner.Close()
 		return nil, err
@@ -115,11 +120,6 @@ func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err 
 	return token, err
 }
 
-// Control implements reach.Target.
-func (t *target) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
-	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a meeting", verb)
-}
-
 // Close implements reach.Target. The meeting stays open for further commands.
 func (t *target) Close() error {
 	t.stop()
@@ -149,8 +149,13 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 // readOrderOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
 func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
+	if time.Now().After(t.meeting.Until) {
+		return t.endedError(errUnused)
+	}
 	p, client, err := factory.Of(t.call).Connect()
-	if err != nil {
+	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
+		return err
+	} else if err != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
@@ -167,30 +172,63 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	if !backoff.Sleep(ctx, askPlaneAfter) {
 		return nil
 	}
-	deadline := time.Now().Add(comeWithin)
-	p, client, unconnected := factory.Of(t.call).Connect()
-	var results batch.Results
-	if unconnected == nil {
-		results = batch.NewResults(p, client)
+	began := time.Now()
+	if began.After(t.meeting.Until) {
+		return t.endedError(errUnused)
 	}
+	deadline := began.Add(comeWithin)
 	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
-	for time.Now().Before(deadline) {
-		if unconnected == nil {
-			asking, cancel := context.WithDeadline(ctx, deadline)
-			o, err := results.Order(asking, t.meeting.Machine, t.meeting.Order)
-			cancel()
-			if err == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
-				deadline = time.Now().Add(comeWithin)
-			}
-			if why := t.reasonToGiveUp(o, err, first); why != nil {
-				return why
-			}
+	var planeErr error
+	answered, explained := false, false
+	for within := withdrawWithin; time.Now().Before(deadline); within = withoutPlane {
+		var o wire.OrderRecord
+		o, planeErr = t.askPlane(ctx, within)
+		if planeErr == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
+			deadline = time.Now().Add(comeWithin)
+		}
+		if why := t.reasonToGiveUp(o, planeErr, first); why != nil {
+			return why
+		}
+		if !needsLogin(planeErr) && !reach.Unreachable(planeErr) {
+			answered = true
+			planeErr = nil
+		}
+		switch waited := askPlaneAfter + time.Since(began); {
+		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
+		case (first || t.meeter.person.Load() != nil) && t.meeter.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
+			return t.errWithoutPlane(planeErr)
+		case !explained:
+			explained = true
+			t.meeter.notef(t.call, "%s", t.errWithoutPlane(planeErr))
 		}
 		if pauses.Wait(ctx) != nil {
 			return nil
 		}
 	}
+	if planeErr != nil {
+		return t.errWithoutPlane(planeErr)
+	}
 	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot within a minute", t.machine.Label())
+}
+
+// askPlane reads the meeting's order. It connects each time, because the person may have logged in meanwhile.
+func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.OrderRecord, error) {
+	p, client, err := factory.Of(t.call).Connect()
+	if err != nil {
+		return wire.OrderRecord{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
+	if err != nil && ctx.Err() != nil {
+		err = fault.New(fault.Unreachable, "plane_unreachable", "the plane %s does not answer", p.URL())
+	}
+	return o, err
+}
+
+func (t *target) errWithoutPlane(cause error) error {
+	f := fault.Of(cause)
+	return fault.New(f.Exit, f.Code, "%s, so fleet cannot call %s to the depot", f.Msg, t.machine.Label()).WithHint("%s", f.Hint)
 }
 
 // reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.
@@ -199,9 +237,9 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
 	})
 	switch {
-	case err != nil && first && fault.Of(err).Code == wire.CodeNotFound:
+	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.meeter.person.Load() != nil):
 		t.plane.Meetings().Drop(t.meeting)
-		return t.endedError(errors.New("the plane does not know its order"))
+		return t.endedError(ranOut{errors.New("the plane does not know its order")})
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
@@ -222,7 +260,10 @@ func errAway(m lookup.Machine, state string) error {
 		WithHint("to leave it a command: fleet run %s -- CMD", command.Quote(m.Label()))
 }
 
-var errUnused = errors.New("it was not used for five minutes, or has lasted eight hours")
+// ranOut is an end of a meeting that nobody has decided, so another meeting can follow.
+type ranOut struct{ error }
+
+var errUnused error = ranOut{errors.New("it was not used for five minutes, or has lasted eight hours")}
 
 // exitWords explains the exit codes of a meeting.
 var exitWords = map[int]string{
@@ -245,7 +286,11 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
 		return t.endedError(errors.New("a person has cancelled it"))
 	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
-		return t.endedError(errors.New("the machine has shut down or crashed"))
+		return t.endedError(ranOut{errors.New("the machine has shut down or crashed")})
+	case o.State == wire.OrderExpired:
+		return t.endedError(ranOut{errors.New("the machine has not fetched its order in time")})
+	case o.Exit != nil && *o.Exit == wire.ExitMeetingNoDepot:
+		return t.endedError(ranOut{errors.New(exitWords[*o.Exit])})
 	case o.Exit != nil && exitWords[*o.Exit] != "":
 		return t.endedError(errors.New(exitWords[*o.Exit]))
 	}

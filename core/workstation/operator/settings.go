@@ -30,6 +30,7 @@ type file struct {
 	NoMux     *bool   `toml:"no_mux"`
 	Parallel  *int    `toml:"parallel"`
 	Updates   *string `toml:"updates"`
+	DetachKey *string `toml:"detach_key"`
 
 	Transports []transportTable `toml:"transport"` // has no flag that it sets
 }
@@ -128,6 +129,7 @@ func ReadSettings(d Dirs) (values, from map[string]string, err error) {
 		}
 		set("team-pin", f.TeamPin)
 		set("team-admin", f.TeamAdmin)
+		set("detach-key", f.DetachKey)
 		set("updates", f.Updates)
 		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux} {
 			if v != nil {

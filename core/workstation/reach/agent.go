@@ -60,3 +60,18 @@ func (a *Agent) SSHSession() sshconfig.Session {
 	}
 	return sshconfig.Session{Env: map[string]string{}, Agent: a.One.Getenv("SSH_AUTH_SOCK")}
 }
+
+// Person waits at a terminal while a command reconnects. The methods are safe for concurrent use.
+type Person interface {
+	// Status replaces the status line.
+	Status(text string)
+	// Agrees offers an action, such as "log in again", and waits for the answer.
+	Agrees(ctx context.Context, reason, action string) bool
+}
+
+// Attend tells the target that a person waits, so that it replaces a meeting that has run out.
+func (a *Agent) Attend(p Person) {
+	if t, canRenew := a.Target.(interface{ Attend(Person) }); canRenew {
+		t.Attend(p)
+	}
+}

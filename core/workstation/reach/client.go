@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
 // Behalf represents the client process on whose behalf the mux runs a command (see package
@@ -24,6 +25,8 @@ type Behalf interface {
 	// Stderr returns the writer for the session's standard error. fleet's own messages must go to
 	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.
 	Stderr() io.Writer
+	// ClientStreams describes the streams of the client process.
+	ClientStreams() quick.Streams
 	// Gap reports that n bytes of the session's output are missing.
 	Gap(n int64)
 	// Flush sends the buffered output to the client.

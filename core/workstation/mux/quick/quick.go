@@ -77,9 +77,9 @@ const (
 	// write a whole batch of output without waiting for fleet.
 	pipeSize = 512 << 10
 	// keptInput is how many bytes of recent input fleet keeps for fleet-host to resend. It exceeds the
-	// most that can be lost when the mux exits: one session window (frame.Window) plus the input in
+	// most that can be lost when the mux exits: one session window (frame.MaxWindow) plus the input in
 	// transit.
-	keptInput = 512 << 10
+	keptInput = 4<<20 + 256<<10
 )
 
 // Try runs the command through the mux if possible. If "done" is false, the caller must run fleet-host
@@ -112,6 +112,7 @@ type attempt struct {
 	widen                 func()
 
 	session  string
+	streams  Streams
 	begun    atomic.Bool
 	at       int64         // the offset of the next byte of the session's output
 	failed   syscall.Errno // why writing the output failed, or 0
@@ -228,7 +229,8 @@ func (a *attempt) ask(built int64) error {
 		dir = "/"
 	}
 	a.session = sessionid.New()
-	request := Request{Session: a.session, Dir: dir, Width: width(int(a.stdout.Fd())), Args: a.args, Environ: os.Environ()}.message()
+	a.streams = a.examineStreams()
+	request := Request{Session: a.session, Dir: dir, Width: width(int(a.stdout.Fd())), Streams: a.streams, Args: a.args, Environ: os.Environ()}.message()
 	if len(request) > MaxRequest {
 		return errRequest
 	}
@@ -251,6 +253,16 @@ func (a *attempt) ask(built int64) error {
 	}
 	syscall.Close(ends[1])
 	return err
+}
+
+func (a *attempt) examineStreams() (s Streams) {
+	if width(int(a.stdin.Fd())) > 0 {
+		s |= StdinTerminal
+	}
+	if width(int(a.stderr.Fd())) > 0 {
+		s |= StderrTerminal
+	}
+	return s
 }
 
 // send writes a frame header to the mux, followed by the payload p.
@@ -440,7 +452,12 @@ func (a *attempt) feed() {
 		}
 		await(int(a.stdin.Fd()))
 		a.reading.Lock()
-		n, _ := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
+		n, err := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
+		if err != nil && a.streams&StdinTerminal != 0 && (err != io.EOF || width(int(a.stdin.Fd())) == 0) {
+			a.reading.Unlock()
+			a.send(Signal, int64(syscall.SIGHUP), nil) // the window was closed, and nobody has ended the input
+			return
+		}
 		a.read += int64(n)
 		if len(a.input) >= 2*keptInput {
 			a.input = append(a.input[:0], a.input[len(a.input)-keptInput:]...)

@@ -427,7 +427,7 @@ func TestOnlyExecIsRejoined(t *testing.T) {
 }
 func FuzzParseRequest(f *testing.F) {
 	f.Add(string(Request{Session: id, Dir: "/", Args: words, Width: 80, Environ: []string{"A=b", "HOME=/x"}}.message()[4:]))
-	f.Add(id + "\x00/\x000\x00-1")
+	f.Add(id + "\x00/\x000\x00-1\x000")
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := ParseRequest(text)
 		if err != nil {

@@ -84,14 +84,28 @@ type Request struct {
 	Session string // the ID for the new session
 	Dir     string // the working directory
 	Width   int    // terminal width, or 0 if standard output is not a terminal
+	Streams Streams
 	Args    []string
 	Environ []string
 }
 
+// Streams has what the mux cannot see of fleet's standard input and standard error.
+type Streams uint8
+
+// The bits of Streams.
+const (
+	StdinTerminal Streams = 1 << iota
+	StderrTerminal
+)
+
+// ClientStreams returns r.Streams.
+func (r *Request) ClientStreams() Streams { return r.Streams }
+
 // message encodes the request, using NUL bytes as separators. Arguments, paths and environment variables
 // cannot contain NUL.
 func (r Request) message() []byte {
-	return message(strings.Join(slices.Concat([]string{r.Session, r.Dir, strconv.Itoa(r.Width), strconv.Itoa(len(r.Args))}, r.Args, r.Environ), "\x00"))
+	head := []string{r.Session, r.Dir, strconv.Itoa(r.Width), strconv.Itoa(len(r.Args)), strconv.Itoa(int(r.Streams))}
+	return message(strings.Join(slices.Concat(head, r.Args, r.Environ), "\x00"))
 }
 
 // message encodes text in the format of package mux: a four-byte length followed by the text.
@@ -103,16 +117,17 @@ func message(text string) []byte {
 // ParseRequest parses the text of a request.
 func ParseRequest(text string) (*Request, error) {
 	fields := strings.Split(text, "\x00")
-	if len(fields) < 4 {
+	if len(fields) < 5 {
 		return nil, errRequest
 	}
-	rest := fields[4:]
+	rest := fields[5:]
 	width, err := strconv.Atoi(fields[2])
 	n, nerr := strconv.Atoi(fields[3])
-	if err != nil || nerr != nil || width < 0 || n < 0 || n > len(rest) {
+	streams, serr := strconv.ParseUint(fields[4], 10, 8)
+	if errors.Join(err, nerr, serr) != nil || width < 0 || n < 0 || n > len(rest) {
 		return nil, errRequest
 	}
-	return &Request{Session: fields[0], Dir: fields[1], Width: width, Args: rest[:n:n], Environ: rest[n:]}, nil
+	return &Request{Session: fields[0], Dir: fields[1], Width: width, Streams: Streams(streams), Args: rest[:n:n], Environ: rest[n:]}, nil
 }
 
 // errRequest means that a request is invalid.

@@ -80,7 +80,7 @@ func callServer(t *testing.T, conf Config) *caller {
 	if _, _, err := c.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil); err != nil {
 		t.Fatal(err)
 	}
-	request := strings.Join([]string{"s_abcdefghij", "/dir", "80", "2", "fleet", "exec", "HOME=/home/x"}, "\x00")
+	request := strings.Join([]string{"s_abcdefghij", "/dir", "80", "2", "0", "fleet", "exec", "HOME=/home/x"}, "\x00")
 	if _, err := c.Write(append([]byte{0, 0, 0, byte(len(request))}, request...)); err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/creack/pty"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
+)
+
+const (
+	oneWay    = 50 * time.Millisecond
+	slowBytes = 20e6 / 8 // per second
+	fastBytes = 200e6 / 8
+	farRounds = 3
+	floodFor  = 10 * time.Second
+)
+
+// farBox is the machine "box" behind a slow link. Both fleet and ssh have an open connection to it.
+type farBox struct {
+	*bench
+	link *wan.Proxy
+	file string // the configuration of ssh
+}
+
+// distance compares everyday work on a distant machine with ssh and tmux.
+func distance(ctx context.Context, b *bench) error {
+	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
+	if err != nil {
+		return err
+	}
+	f := farBox{bench: b}
+	if f.link, err = wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{}); err != nil {
+		return err
+	}
+	defer f.link.Close()
+	_, port, _ := net.SplitHostPort(f.link.Addr())
+	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
+	f.file, err = b.config(fmt.Sprintf("Host box\n  HostName 127.0.0.1\n  Port %s\n  User dana\n  HostKeyAlias box\n  ControlPath %s/cm\n", port, b.dir), "box "+key+"\n")
+	if err := cmp.Or(err, b.plane(ctx)); err != nil {
+		return err
+	}
+	if err := b.do("fleet", "install", "box", "-F", f.file, "--name", "box", "--trust", "known_hosts"); err != nil {
+		return err
+	}
+	f.setSpeed(slowBytes)
+	defer f.script("fleet mux stop; $ssh -O exit box")
+	if err := f.script("fleet mux start; fleet exec box -- true; $ssh -fNM box >/dev/null 2>&1; head -c 30000000 /dev/urandom >dump"); err != nil {
+		return err
+	}
+	for _, measure := range []func() error{f.returns, f.interrupts, f.input} {
+		if err := measure(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f farBox) setSpeed(bytes int) {
+	f.link.SetProfile(wan.Profile{Delay: oneWay, UpBytes: bytes, DownBytes: bytes})
+}
+
+// shellArgs returns the arguments of sh for a script in which $ssh has its configuration.
+func (f farBox) shellArgs(script string) []string {
+	return []string{"-ec", fmt.Sprintf("cd %s; export TERM=xterm; ssh='ssh -F %s'; %s", f.dir, f.file, script)}
+}
+
+func (f farBox) script(text string) error { return f.do("sh", f.shellArgs(text)...) }
+
+// inWindow runs a command in a terminal until use() returns.
+func (f farBox) inWindow(command string, use func(*typist) error) error {
+	c := f.cmd("sh", f.shellArgs("exec "+command)...)
+	tty, err := pty.StartWithSize(c, &pty.Winsize{Rows: 24, Cols: 80})
+	if err != nil {
+		return err
+	}
+	defer c.Wait()
+	defer tty.Close()
+	defer time.AfterFunc(sessionLimit, func() { c.Process.Kill() }).Stop()
+	return use(&typist{c, tty})
+}
+
+// await reads the terminal until a text appears.
+func (p *typist) await(text string) error {
+	var seen []byte
+	for buf := make([]byte, 64<<10); !bytes.Contains(seen, []byte(text)); {
+		n, err := p.tty.Read(buf)
+		if err != nil {
+			return fmt.Errorf("no %q after %q: %w", text, seen, err)
+		}
+		seen = append(seen[max(len(seen)-200, 0):], buf[:n]...)
+	}
+	return nil
+}
+
+func (f farBox) returns() error {
+	err := f.script(`job='head -c 75000000 /dev/urandom | base64 -w 2000; echo latest-line; echo >>printed; exec cat'
+fleet exec -t --detach --name job box -- sh -c "$job"
+$ssh box "tmux new -d '$job'"'; touch printed; until [ $(wc -l <printed) = 2 ]; do sleep 1; done'`)
+	if err != nil {
+		return err
+	}
+	for _, command := range []string{"$ssh -t box tmux attach", "fleet attach box job"} {
+		before := f.link.Forwarded(wan.Down)
+		attach := func() error { return f.inWindow(command, func(p *typist) error { return p.await("latest-line") }) }
+		if err := turns(farRounds, line{command + ", after 100 MB", attach}); err != nil {
+			return err
+		}
+		fmt.Printf("  %d kB each\n", (f.link.Forwarded(wan.Down)-before)/farRounds/1000)
+	}
+	return nil
+}
+
+func (f farBox) interrupts() error {
+	const flood = ` box 'trap "echo has-stopped; exec sleep 5" INT; base64 -w 2000 /dev/urandom'`
+	for _, command := range []string{"$ssh -t", "fleet rsh -t"} {
+		var took []time.Duration
+		for range farRounds {
+			began := time.Now()
+			err := f.inWindow(command+flood, func(p *typist) error {
+				defer time.AfterFunc(floodFor, func() { p.tty.WriteString("\x03") }).Stop()
+				return p.await("has-stopped")
+			})
+			if err != nil {
+				return err
+			}
+			took = append(took, time.Since(began)-floodFor)
+		}
+		spread(command+", Ctrl-C after a flood", took)
+	}
+	return nil
+}
+
+func (f farBox) input() error {
+	f.setSpeed(fastBytes)
+	return turns(farRounds,
+		f.line("ssh, 30 MB of input", "sh", f.shellArgs("$ssh box wc -c <dump")...),
+		f.line("fleet exec -i, 30 MB of input", "sh", f.shellArgs("fleet exec -i box -- wc -c <dump")...))
+}

@@ -1,0 +1,147 @@
+package session
+
+import (
+	"bufio"
+	"context"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/sessionid"
+	"fleet.example/fleet/core/system/promptlock"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/screen"
+)
+
+// nameFlag is the value of --name.
+type nameFlag struct {
+	value string
+	set   bool
+}
+
+func (n *nameFlag) flag(usage string) command.Flag {
+	return command.String(&n.value, "name", "", usage).SetAnywhere(&n.set)
+}
+
+func (n nameFlag) check() error {
+	if err := wire.CheckSessionName(n.value); err != nil && n.set {
+		return fault.Usagef("--name: %s", err)
+	}
+	return nil
+}
+
+// running returns the person's running session with this name, or nil.
+func (n nameFlag) running(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
+	if !n.set {
+		return nil, nil
+	}
+	found, err := listMatches(ctx, agent, n.value)
+	if err != nil || len(found) == 0 || sessionEnded(found[0]) {
+		return nil, err
+	}
+	return &found[0], nil
+}
+
+func errNameTaken(agent *reach.Agent, running *wire.Session) error {
+	where := "outside a workspace"
+	if running.Workspace != "" {
+		where = "in the workspace " + running.Workspace
+	}
+	return fault.New(fault.Refused, wire.CodeExists, "your session %s already runs, %s; nothing was started", running.Name, where).
+		WithHint("choose another name, or return to it: %s", command.Quote("fleet", "attach", agent.One.Label(), running.Name))
+}
+
+// checkSession refuses an argument that cannot name a session.
+func checkSession(word string) error {
+	if !sessionid.IsPrefix(word) && wire.CheckSessionName(word) != nil {
+		return fault.Usagef("%q is not a session ID such as s_a2b3c4d5e6, or the name of a session", word).WithHint("fleet sessions lists the sessions of a machine")
+	}
+	return nil
+}
+
+// findSession resolves a SESSION argument, which can be missing.
+func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Session, error) {
+	if wire.IsSessionID(word) {
+		return agent.Session(ctx, word)
+	}
+	found, err := listMatches(ctx, agent, word)
+	machine := agent.One.Label()
+	list := command.Quote("fleet", "sessions", machine)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(found) == 1:
+		return &found[0], nil
+	case len(found) == 0 && word == "":
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "you have no running session on %s", machine).WithHint("%s", list)
+	case len(found) == 0:
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "you have no session %q on %s", word, machine).WithHint("%s", list)
+	case word != "":
+		return nil, fault.Usagef("the IDs of %d sessions begin with %s", len(found), word).WithHint("%s --full", list)
+	case !agent.One.Interactive():
+		return nil, fault.Usagef("you have %d running sessions on %s, so name one", len(found), machine).WithHint("%s --running", list)
+	}
+	return chooseSession(ctx, agent.One.Call, found)
+}
+
+func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.Session, error) {
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !list.HasNames && !sessionid.IsPrefix(word) {
+		return nil, tooold.Agent(agent.One.Label(), "to know sessions by anything but their IDs")
+	}
+	return matches(list.Sessions, word), nil
+}
+
+// matches returns the sessions that a word can mean. `all` has the newest first. The start of an ID matches anybody's
+// session. A name means the person's running session, or else the latest. No word means all running sessions of the person.
+func matches(all []wire.Session, word string) (found []wire.Session) {
+	for _, s := range all {
+		switch {
+		case sessionid.IsPrefix(word) && strings.HasPrefix(s.ID, word):
+			found = append(found, s)
+		case !s.Own, s.HangUp:
+		case word == "" && !sessionEnded(s):
+			found = append(found, s)
+		case word != "" && s.Name == word && (found == nil || !sessionEnded(s)):
+			found = []wire.Session{s}
+		}
+	}
+	return found
+}
+
+// chooseSession asks the person. The answer is a row's number, a name, or the start of an ID.
+func chooseSession(ctx context.Context, c *command.Call, running []wire.Session) (*wire.Session, error) {
+	release, err := promptlock.Take(ctx, c.Stdin)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	table := overviewGrid("#")
+	for i, s := range running {
+		table.Add(append(screen.Words(strconv.Itoa(i+1)), overviewCells(s)...)...)
+	}
+	out := screen.Of(c)
+	out.W = c.Stderr.Raw()
+	if err := table.Write(out); err != nil {
+		return nil, err
+	}
+	c.Stderr.Plain().Printf("Which session? [1-%d] ", len(running))
+	line, _ := bufio.NewReader(c.Input()).ReadString('\n') // Ctrl-D is an empty answer
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	answer := strings.TrimSpace(line)
+	if n, err := strconv.Atoi(answer); err == nil && n >= 1 && n <= len(running) {
+		return &running[n-1], nil
+	}
+	if found := matches(running, answer); len(found) == 1 {
+		return &found[0], nil
+	}
+	return nil, fault.Usagef("%q is not one of these sessions", answer)
+}

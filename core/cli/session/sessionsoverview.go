@@ -1,0 +1,131 @@
+package session
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/ansi"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/screen"
+)
+
+// latestEnded is how many ended sessions a terminal shows for a machine, besides those with a name or unread output.
+const latestEnded = 5
+
+// printOverview prints the table for a person who looks for a session.
+func printOverview(c *command.Call, done []fanout.Done, many bool) error {
+	type row struct {
+		machine string
+		session wire.Session
+	}
+	var rows []row
+	hidden := 0
+	for _, d := range done {
+		if list, ok := d.Document.(*wire.Sessions); ok {
+			shown := worthShowing(list.Sessions)
+			hidden += len(list.Sessions) - len(shown)
+			for _, s := range shown {
+				rows = append(rows, row{d.Label(), s})
+			}
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(urgency(b.session), urgency(a.session)) })
+	table := overviewGrid()
+	if many {
+		table = overviewGrid("MACHINE")
+	}
+	for _, r := range rows {
+		cells := overviewCells(r.session)
+		if many {
+			cells = append(screen.Words(r.machine), cells...)
+		}
+		table.Add(cells...)
+	}
+	if len(rows) == 0 {
+		c.Notef("no sessions")
+	} else if err := table.Write(screen.Of(c)); err != nil {
+		return err
+	}
+	if hidden > 0 {
+		c.Notef("--full shows %d more: older ones, meetings, and those of fleet rsh", hidden)
+	}
+	return nil
+}
+
+// worthShowing filters a machine's list, which has the newest session first.
+func worthShowing(all []wire.Session) (shown []wire.Session) {
+	ended := 0
+	names := map[string]bool{"": true}
+	for _, s := range all {
+		switch {
+		case s.HangUp, isMeeting(s):
+		case urgency(s) > 0, !names[s.Name]:
+			shown = append(shown, s)
+			names[s.Name] = true
+		case ended < latestEnded:
+			shown = append(shown, s)
+			ended++
+		}
+	}
+	return shown
+}
+
+func urgency(s wire.Session) int {
+	switch {
+	case s.Alert != "" && s.Own:
+		return 3
+	case !sessionEnded(s):
+		return 2
+	case s.Unread && s.Own:
+		return 1
+	}
+	return 0
+}
+
+// overviewGrid returns a table for overviewCells, after some columns of the caller.
+func overviewGrid(first ...string) *screen.Grid {
+	n := len(first)
+	return &screen.Grid{Head: append(first, "SESSION", "NAME", "STATE", "IDLE", "WORKSPACE", "PROGRAM"), Flex: []int{n + 4, n + 5}}
+}
+
+func overviewCells(s wire.Session) []screen.Cell {
+	idle := "-"
+	if s.Exit != nil {
+		idle = printable.Age(max(time.Since(s.Exit.At.Time), 0))
+	} else if s.IdleS > 0 {
+		idle = printable.Age(time.Duration(s.IdleS) * time.Second)
+	}
+	program := cmp.Or(s.Program, sessionCommand(s))
+	if s.Alert != "" && s.Alert != ansi.Bell {
+		program += ": " + s.Alert
+	} else if s.Title != "" {
+		program += ": " + s.Title
+	}
+	if s.Own {
+		s.Person = ""
+		s.By = wire.Actor{}
+	} else if s.By.Source == wire.SourceClaimed {
+		program = "(by " + personWords(s.By) + ") " + program
+	}
+	return []screen.Cell{{Text: s.ID}, {Text: cmp.Or(s.Name, "-")}, stateCell(s), {Text: idle}, {Text: cmp.Or(s.Workspace, "-")}, {Text: program + remarks(s)}}
+}
+
+func stateCell(s wire.Session) screen.Cell {
+	cell := screen.Cell{Text: s.State}
+	switch {
+	case s.Alert != "":
+		cell = screen.Cell{Text: "waiting", Shade: screen.Warning}
+	case s.Exit != nil:
+		cell.Text += " " + exitWord(s)
+	case s.Clients > 0:
+		cell.Text = "attached"
+	}
+	if s.Unread && s.Own {
+		cell.Text += ", unread"
+	}
+	return cell
+}

@@ -1,0 +1,223 @@
+package agentclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// serve relays input and output over s until the connection breaks or the session ends.
+func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, error) {
+	stop := context.AfterFunc(ctx, func() {
+		var last []byte
+		if errors.Is(context.Cause(ctx), ErrDetached) {
+			last = f.input.unsentFrame() // the keys just before the detach key
+		}
+		s.closeWith(frame.AppendOffset(last, frame.Ack, math.MaxInt64)) // tells the session host to keep no output for this client
+	})
+	defer stop()
+	defer s.Close()
+	f.use = false
+	if !s.begun {
+		if _, err := s.Write(f.attach()); err != nil {
+			return nil, err
+		}
+	}
+	t, p, err := s.Next()
+	if err != nil {
+		return nil, err
+	}
+	if t == frame.Error {
+		return nil, refusedFrame(p)
+	}
+	var attached frame.AttachedAnswer
+	if t != frame.Attached || frame.ParseJSON(p, &attached) != nil {
+		return nil, &finalError{frame.ErrMalformed}
+	}
+	if f.at < 0 {
+		f.at = attached.End
+	}
+	if f.at > attached.End {
+		return nil, &finalError{fault.New(fault.NotFound, "output_missing", "cannot start at offset %d: the output of the session ends at offset %d", f.at, attached.End).
+			WithHint("to see all output that still exists, run fleet attach without --from")}
+	}
+	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
+		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
+	}
+	if f.Terminal && attached.PTY && f.reconnected && f.replay == nil {
+		f.replay = &replay{}
+	}
+	f.input.setWindow(attached.Window)
+	f.use, f.replayEnd = true, attached.End
+	f.giveUp = time.Time{}
+	f.connected(true)
+	f.begun.Do(func() {
+		if f.Stdin != nil {
+			go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
+		}
+	})
+	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}
+	var wg sync.WaitGroup
+	defer func() {
+		close(up.done)
+		s.Close() // unblocks the uplink if it is stuck in a write
+		wg.Wait()
+	}()
+	wg.Go(func() {
+		if up.run(attached.Stdin) != nil {
+			up.closeWhenSilent()
+		}
+	})
+	exit, err := f.receive(s, up, max(attached.AckEvery, frame.MaxData))
+	if err == nil && attached.Confirm {
+		s.closeWith(frame.Append(nil, frame.Received, nil))
+	}
+	return exit, err
+}
+
+// closeWith tries to send the last frames, and closes the stream.
+func (s *Stream) closeWith(frames []byte) {
+	limit := time.AfterFunc(lastAck, func() { s.Close() })
+	defer limit.Stop()
+	s.Write(frames)
+	s.Close()
+}
+
+// skip handles a Skip frame.
+func (f *follower) skip(payload []byte) error {
+	var gap frame.Skipped
+	if frame.ParseJSON(payload, &gap) != nil || f.Skipped == nil || gap.From != f.at || gap.To < gap.From {
+		return frame.ErrMalformed
+	}
+	f.Skipped(gap.From, gap.To)
+	f.at = gap.To
+	modes := []byte(gap.Modes)
+	if f.replay != nil {
+		f.replay = &replay{}
+		modes = f.replay.filter(modes)
+	}
+	if len(modes) > 0 && f.Stdout != nil {
+		if _, err := f.Stdout.Write(modes); err != nil {
+			return unwritten(err)
+		}
+	}
+	return nil
+}
+
+func refusedFrame(p []byte) error {
+	var e frame.ErrorDetail
+	if err := frame.ParseJSON(p, &e); err != nil {
+		return &finalError{err}
+	}
+	return &finalError{fault.New(fault.Failure, e.Code, "the session host refused the connection: %s", e.Message)}
+}
+
+// receive writes the output until the session ends.
+func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitStatus, error) {
+	acked := f.at
+	for {
+		if !s.Whole() {
+			if err := f.settle(); err != nil {
+				return nil, err
+			}
+		}
+		up.reads.Add(1)
+		t, p, err := s.Next()
+		up.reads.Add(1)
+		if err != nil {
+			if err == io.EOF {
+				err = io.ErrUnexpectedEOF
+			}
+			return nil, err
+		}
+		switch t {
+		case frame.Stdout, frame.Stderr:
+			offset, data, err := frame.ParseData(p)
+			if err != nil {
+				return nil, &finalError{err}
+			}
+			if offset != f.at {
+				return nil, &finalError{fmt.Errorf("%w: the output starts at offset %d instead of %d", frame.ErrMalformed, offset, f.at)}
+			}
+			w := f.Stdout
+			if t == frame.Stderr {
+				w = f.Stderr
+			}
+			if w != nil {
+				f.wrote = true
+				shown := data
+				if f.Terminal || t == frame.Stderr {
+					shown = f.withoutQueries(data)
+				}
+				if _, err := w.Write(shown); err != nil {
+					return nil, &finalError{unwritten(err)}
+				}
+			}
+			f.at += int64(len(data))
+		case frame.Lost:
+			from, to, err := frame.ParseLost(p)
+			if err != nil || from != f.at {
+				return nil, &finalError{frame.ErrMalformed}
+			}
+			if f.Lost != nil {
+				f.Lost(from, to)
+			}
+			f.at = to
+		case frame.Skip:
+			if err := f.skip(p); err != nil {
+				return nil, &finalError{err}
+			}
+		case frame.StdinAck:
+			offset, err := frame.ParseOffset(p)
+			if err != nil {
+				return nil, &finalError{err}
+			}
+			f.input.acknowledged(offset)
+		case frame.Pong:
+			f.pending.confirm()
+		case frame.Exit:
+			var exit frame.ExitStatus
+			if err := frame.ParseJSON(p, &exit); err != nil {
+				return nil, &finalError{err}
+			}
+			return &exit, f.settle()
+		case frame.Error:
+			return nil, refusedFrame(p)
+		}
+		if f.at-acked >= ackEvery {
+			acked = f.at
+			up.ack(acked)
+		}
+	}
+}
+
+// settle calls Settle if output was written since the last call.
+func (f *follower) settle() error {
+	if f.Settle == nil || !f.wrote {
+		return nil
+	}
+	f.wrote = false
+	if err := f.Settle(); err != nil {
+		return &finalError{unwritten(err)}
+	}
+	return nil
+}
+
+// unwritten returns an ErrOutput for a failed write. It leaves out the path of the file, because
+// that is always /dev/stdout or /dev/stderr.
+func unwritten(err error) error {
+	var path *fs.PathError
+	if errors.As(err, &path) {
+		err = path.Err
+	}
+	return fmt.Errorf("%w: %w", ErrOutput, err)
+}

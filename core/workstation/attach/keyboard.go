@@ -1,0 +1,177 @@
+package attach
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"sync/atomic"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// DetachKey is the value of --detach-key. The zero value is the default.
+type DetachKey string
+
+const defaultDetachKey = `ctrl-\`
+
+// Flag returns the flag that sets k.
+func (k *DetachKey) Flag() command.Flag {
+	return command.String((*string)(k), "detach-key", "", "leave the session with `KEY`, such as ctrl-] or none (default: "+defaultDetachKey+")").Env("FLEET_DETACH_KEY")
+}
+
+// Check returns an error if k does not name a usable key.
+func (k DetachKey) Check() error {
+	if k.key() == ansi.OtherKey {
+		return fault.Usagef("%q cannot be the detach key", string(k)).WithHint(`use none, or ctrl- with one of \ ] ^ _ or a letter other than c, h, i, j and m`)
+	}
+	return nil
+}
+
+// key returns ansi.NoKey for "none", and ansi.OtherKey for an invalid name.
+func (k DetachKey) key() ansi.Key {
+	name := strings.ToLower(cmp.Or(string(k), defaultDetachKey))
+	char, isControl := strings.CutPrefix(name, "ctrl-")
+	switch {
+	case name == "none":
+		return ansi.NoKey
+	case !isControl, len(char) != 1, strings.Contains("chijm[", char): // the interrupt, Backspace, Tab, Enter and Escape
+		return ansi.OtherKey
+	}
+	return ansi.Control(rune(char[0]))
+}
+
+// errTerminalGone means that the person has closed the window.
+var errTerminalGone = errors.New("the terminal is gone")
+
+// terminalInput reads a terminal, and leaves the session if the terminal is gone. Only a typed Ctrl-D ends the input.
+type terminalInput struct {
+	terminal io.Reader
+	leave    context.CancelCauseFunc
+	question question
+}
+
+func (t *terminalInput) Read(p []byte) (int, error) {
+	n, err := t.terminal.Read(p)
+	for err == nil && t.question.answer() { // the terminal delivers whole lines
+		n, err = t.terminal.Read(p)
+	}
+	if err != nil && (err != io.EOF || !command.IsTerminal(t.terminal)) {
+		t.leave(errTerminalGone)
+		err = agentclient.ErrDetached
+	}
+	return n, err
+}
+
+const (
+	ctrlC = 3
+	// maxKey limits the escape sequence of a key, in bytes.
+	maxKey = 64
+)
+
+// keyboard filters the input of a terminal in raw mode. The detach key leaves the session. So do Enter, a tilde and a dot, and
+// two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down. All other input passes
+// unchanged, and so does a bracketed paste. Only a tilde is ever held back.
+type keyboard struct {
+	r        io.Reader
+	detach   ansi.Key
+	leave    context.CancelCauseFunc
+	offline  atomic.Bool
+	question question
+
+	sequence []byte // the incomplete escape sequence
+	passed   int    // how much of it an earlier Read has returned
+	inLine   bool   // the last key was not Enter
+	pasting  bool
+	tilde    []byte // the held tilde, as the terminal has sent it
+	out      bytes.Buffer
+	left     error // why the person leaves
+}
+
+func (k *keyboard) Read(p []byte) (int, error) {
+	for k.out.Len() == 0 {
+		if k.left != nil {
+			k.leave(k.left)
+			return 0, agentclient.ErrDetached // not io.EOF, because the session continues
+		}
+		n, err := k.r.Read(p)
+		for i := 0; i < n && k.left == nil; i++ {
+			k.add(p[i])
+		}
+		if len(k.sequence) > k.passed { // it may be the Escape key, which must not wait
+			k.pass(k.sequence[k.passed:])
+			k.passed = len(k.sequence)
+		}
+		if err != nil && k.left == nil { // raw mode has no end of input
+			k.left = errTerminalGone
+		}
+	}
+	return k.out.Read(p)
+}
+
+func (k *keyboard) add(b byte) {
+	length := len(k.sequence)
+	if (length == 1 && b == '[') || (length > 1 && length < maxKey && b >= ' ') {
+		k.sequence = append(k.sequence, b)
+		if length > 1 && b >= '@' {
+			k.endSequence(ansi.KeyOf(k.sequence))
+		}
+		return
+	}
+	if length > 0 {
+		k.endSequence(ansi.OtherKey)
+	}
+	if b == ansi.Escape {
+		k.sequence = append(k.sequence, b)
+	} else {
+		k.press(ansi.Key(b), []byte{b})
+	}
+}
+
+func (k *keyboard) endSequence(key ansi.Key) {
+	k.press(key, k.sequence[k.passed:])
+	k.sequence = k.sequence[:0]
+	k.passed = 0
+}
+
+// press handles one key, for which the terminal has sent the bytes `sent`.
+func (k *keyboard) press(key ansi.Key, sent []byte) {
+	isEnter := key == '\r' || key == '\n'
+	switch {
+	case k.pasting, key == ansi.PasteStart:
+		k.pasting = key != ansi.PasteEnd
+		k.pass(sent)
+	case key == ansi.NoKey:
+		k.out.Write(sent)
+	case key == k.detach, key == '.' && k.tilde != nil:
+		k.left = agentclient.ErrDetached
+	case key == ctrlC && (k.offline.Load() || k.question.isOpen()):
+		k.left = agentclient.ErrInterrupted
+	case k.question.isOpen():
+		if isEnter {
+			k.question.answer()
+		}
+	case key == '~' && k.tilde != nil:
+		k.pass(nil)
+	case key == '~' && !k.inLine:
+		k.tilde = bytes.Clone(sent)
+	default:
+		k.pass(sent)
+		k.inLine = !isEnter
+	}
+}
+
+// pass gives the session a held tilde, and then the input.
+func (k *keyboard) pass(input []byte) {
+	if !k.question.isOpen() {
+		k.out.Write(k.tilde)
+		k.out.Write(input)
+	}
+	k.tilde = nil
+	k.inLine = true
+}

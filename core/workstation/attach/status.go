@@ -1,0 +1,111 @@
+package attach
+
+import (
+	"context"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// StatusLine tells a person at a terminal why a command waits. It implements reach.Person.
+type StatusLine struct {
+	call    *command.Call
+	machine string
+
+	mu     sync.Mutex
+	shown  bool
+	asking bool
+	keys   *question // set once a session reads the terminal
+}
+
+// NewStatusLine returns a status line on standard error, which must be a terminal.
+func NewStatusLine(c *command.Call, machine string) *StatusLine {
+	return &StatusLine{call: c, machine: machine}
+}
+
+// Status replaces the line, unless a question is open. An empty text removes it.
+func (s *StatusLine) Status(text string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.asking {
+		s.draw(text)
+	}
+}
+
+// draw writes into the row below the cursor, so that a prompt and the cursor stay as they are. The caller holds the mutex.
+func (s *StatusLine) draw(text string) {
+	const (
+		makeRoom   = "\x1bD\x1b[A"
+		clearBelow = "\x1b7\x1b[B\r\x1b[m\x1b[K"
+		goBack     = "\x1b8"
+	)
+	if text == "" && !s.shown {
+		return
+	}
+	s.shown = text != ""
+	if s.shown {
+		text = printable.Line("fleet: " + s.machine + ": " + text)
+	}
+	if width := command.TerminalWidth(s.call.Stderr); width > 1 {
+		text = printable.Fit(text, width-1)
+	}
+	io.WriteString(s.call.Stderr.Raw(), makeRoom+clearBelow+text+goBack)
+}
+
+// Agrees offers an action. No key of the answer reaches the session.
+func (s *StatusLine) Agrees(ctx context.Context, reason, action string) bool {
+	keys := s.setQuestion(true, "")
+	defer s.setQuestion(false, "")
+	if keys != nil {
+		return keys.awaitEnter(ctx, func() { s.setQuestion(true, reason+"; press Enter to "+action) })
+	}
+	yes, _ := s.call.Confirm(ctx, command.Sprintf("fleet: %s: %s; %s? [y/N] ", s.machine, reason, action)) // an interrupt means no
+	return yes
+}
+
+func (s *StatusLine) setQuestion(open bool, text string) *question {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asking = open
+	s.draw(text)
+	return s.keys
+}
+
+// connected removes the line when a connection begins or ends. `keys` is nil if the session does not read the terminal.
+func (s *StatusLine) connected(keys *question) {
+	s.Status("")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.keys = keys
+}
+
+// question diverts the terminal's input from the session while fleet itself waits for Enter.
+type question struct{ pressed atomic.Pointer[chan struct{}] }
+
+func (q *question) isOpen() bool { return q.pressed.Load() != nil }
+
+// answer closes the question, and reports whether it was open.
+func (q *question) answer() bool {
+	pressed := q.pressed.Swap(nil)
+	if pressed != nil {
+		close(*pressed)
+	}
+	return pressed != nil
+}
+
+// awaitEnter reports whether the person presses Enter before the context ends.
+func (q *question) awaitEnter(ctx context.Context, prompt func()) bool {
+	pressed := make(chan struct{})
+	q.pressed.Store(&pressed)
+	defer q.pressed.Store(nil)
+	prompt()
+	select {
+	case <-pressed:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
