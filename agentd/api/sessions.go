@@ -39,6 +39,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 func visible(r *http.Request, s wire.Session) wire.Session {
 	if scopeOf(r) != "" {
 		s.Argv, s.ArgvCut = nil, false
+		s.Title = "" // many shells put the command line there
 	}
 	return s
 }

@@ -82,6 +82,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting, By: activity.ActorOf(ctx)}
+	rec.MarksRead = true
 	rec.Name = req.Name
 	rec.HangUp = req.HangUp
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)

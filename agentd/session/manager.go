@@ -120,6 +120,7 @@ type record struct {
 	By              wire.Actor `json:"by,omitzero"`
 	Name            string     `json:"name,omitempty"`
 	HangUp          bool       `json:"hang_up,omitempty"`
+	MarksRead       bool       `json:"marks_read,omitempty"` // the session host creates shim.ReadFile; older ones do not
 
 	files map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
@@ -163,7 +164,7 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	o := m.Outcome(id)
 	s.CutOff, s.Survivors = o.CutOff, o.Survivors && s.State == wire.SessionRunning
 	s.Own = isOwn(s, m.caller(ctx))
-	s.Unread = (s.State == wire.SessionExited || s.State == wire.SessionGone) && m.isUnread(id)
+	s.Unread = r.MarksRead && (s.State == wire.SessionExited || s.State == wire.SessionGone) && m.isUnread(id)
 	return s, nil
 }
 

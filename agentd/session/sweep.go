@@ -107,6 +107,7 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 		e.age = now.Sub(exit.At.Time)
 	} else {
 		// After a reboot or a crash, the end is when agentd has first noticed it.
+		e.age = freshAge // until the end is recorded
 		dated := filepath.Join(dir, endRecordedFile)
 		if damaged != nil {
 			dated = dir

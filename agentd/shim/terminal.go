@@ -115,7 +115,7 @@ func (t *terminal) resize(size windowSize) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if size != t.size || t.shrunk {
+	if size != t.size {
 		t.size = size
 		t.shrunk = false
 		t.setSize(size)

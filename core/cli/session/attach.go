@@ -81,7 +81,7 @@ func runAttach(ctx context.Context, c *command.Call, via reach.Reach, opts attac
 
 func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, opts attachOptions) error {
 	opts.session = session.ID
-	running := session.State == wire.SessionRunning
+	running := !sessionEnded(*session)
 	streams := attach.Streams{
 		Session:    &opts.session,
 		Input:      running && (opts.input || command.IsTerminal(agent.One.Stdin)),

@@ -161,6 +161,9 @@ func sessionEnded(s wire.Session) bool {
 func sessionWords(s wire.Session) []string {
 	up := (time.Duration(s.UptimeS) * time.Second).String()
 	text := sessionCommand(s) + remarks(s)
+	if s.Alert != "" {
+		text += " (waiting)"
+	}
 	if s.Name != "" {
 		text += " (named " + s.Name + ")"
 	}

@@ -59,6 +59,8 @@ type Attachment struct {
 	// Lost is called if the machine has deleted output before this client received it. The arguments are
 	// the start and end offsets of the gap.
 	Lost func(from, to int64)
+	// Contiguous makes a gap an error, so that no reader gets spliced output. Only Attach can still begin with a gap.
+	Contiguous bool
 	// Settle flushes buffered output. The client calls it before waiting for more output, and treats an error as
 	// a write error.
 	Settle func() error
@@ -146,7 +148,7 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 			return "", nil, err
 		case f.back.patience < 0, known != nil && known.Exit == fault.Refused: // another attempt would not help, for example because a person stopped the agent
 			return id, nil, err
-		case LoginRefused(err):
+		case LoginRefused(err), known.Exit == fault.HostKey:
 			return id, nil, f.startUnknown(id, err)
 		case said == "", prepared:
 			f.back.restart()
@@ -231,12 +233,13 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 // follower holds the state of one attachment across reconnects.
 type follower struct {
 	Attachment
-	at    int64 // the offset of the next output byte, or -1 if it is not known yet
-	wrote bool  // true if output was written since the last call to Settle
-	input *sendBuffer
-	back  redial
-	use   bool      // true once the session host has accepted the current connection
-	begun sync.Once // starts reading the input
+	at        int64 // the offset of the next output byte, or -1 if it is not known yet
+	gotOutput bool
+	wrote     bool // true if output was written since the last call to Settle
+	input     *sendBuffer
+	back      redial
+	use       bool      // true once the session host has accepted the current connection
+	begun     sync.Once // starts reading the input
 
 	pending pendingSignals
 	giveUp  time.Time // deadline for reconnecting while a signal is pending; zero while connected

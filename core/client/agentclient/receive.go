@@ -1,6 +1,7 @@
 package agentclient
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 		if errors.Is(context.Cause(ctx), ErrDetached) {
 			last = f.input.unsentFrame() // the keys just before the detach key
 		}
-		s.closeWith(frame.AppendOffset(last, frame.Ack, math.MaxInt64)) // tells the session host to keep no output for this client
+		s.closeWith(appendLeave(last))
 	})
 	defer stop()
 	defer s.Close()
@@ -80,9 +81,14 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	exit, err := f.receive(s, up, max(attached.AckEvery, frame.MaxData))
 	if err == nil && attached.Confirm {
 		s.closeWith(frame.Append(nil, frame.Received, nil))
+	} else if errors.As(err, new(*finalError)) && !errors.Is(err, frame.ErrMalformed) {
+		s.closeWith(appendLeave(nil))
 	}
 	return exit, err
 }
+
+// appendLeave appends the frame that tells the session host to keep no output for this client.
+func appendLeave(b []byte) []byte { return frame.AppendOffset(b, frame.Ack, math.MaxInt64) }
 
 // closeWith tries to send the last frames, and closes the stream.
 func (s *Stream) closeWith(frames []byte) {
@@ -163,10 +169,15 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				}
 			}
 			f.at += int64(len(data))
+			f.gotOutput = true
 		case frame.Lost:
 			from, to, err := frame.ParseLost(p)
 			if err != nil || from != f.at {
 				return nil, &finalError{frame.ErrMalformed}
+			}
+			if f.Contiguous && (f.gotOutput || !f.joins) {
+				return nil, &finalError{fault.New(fault.Failure, "output_missing", "the machine has deleted the next %d bytes of output, so the output ends here", to-from).
+					WithHint("to see the rest, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), s.Session)}
 			}
 			if f.Lost != nil {
 				f.Lost(from, to)

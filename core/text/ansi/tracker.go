@@ -54,6 +54,17 @@ type Tracker struct {
 // InSequence reports whether the output so far ends inside an escape sequence.
 func (t *Tracker) InSequence() bool { return t.state != inText }
 
+// Incomplete returns the start of the sequence in which the output ends, unless that is a control string.
+func (t *Tracker) Incomplete() []byte {
+	switch t.state {
+	case afterEscape:
+		return append([]byte{Escape}, t.sequence...)
+	case inControl:
+		return append([]byte{Escape, '['}, t.sequence...)
+	}
+	return nil
+}
+
 // Scan reads the next piece of output.
 func (t *Tracker) Scan(output []byte) {
 	if t.state == inText && bytes.IndexByte(output, Escape) < 0 && bytes.IndexByte(output, bell) < 0 {

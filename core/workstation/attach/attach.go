@@ -46,8 +46,15 @@ type Streams struct {
 	Client quick.Streams
 }
 
-// isWatched reports whether all output of the session goes straight to a terminal.
+func (s Streams) isTyped(c *command.Call) bool {
+	return command.IsTerminal(c.Stdin) || s.Client&quick.StdinTerminal != 0
+}
+
+// isWatched reports whether all output of the session goes straight to a person's terminal.
 func (s Streams) isWatched(one *fanout.One) bool {
+	if !s.Pty && !s.Persist && (!s.isTyped(one.Call) || one.NoInput()) { // such as a CI job, whose log has a terminal
+		return false
+	}
 	stderr := s.Pty || s.HadPTY || command.IsTerminal(one.Err) || s.Client&quick.StderrTerminal != 0
 	return !s.HangUp && command.IsTerminal(one.Out) && stderr
 }
@@ -55,8 +62,7 @@ func (s Streams) isWatched(one *fanout.One) bool {
 // forwards reports whether the command gets a signal. A terminal that is not in raw mode turns the default detach key into
 // SIGQUIT.
 func (s Streams) forwards(c *command.Call, sig os.Signal) bool {
-	typed := command.IsTerminal(c.Stdin) || s.Client&quick.StdinTerminal != 0
-	isDetachKey := sig == syscall.SIGQUIT && typed && !s.HangUp && s.DetachKey.key() == ansi.Control('\\')
+	isDetachKey := sig == syscall.SIGQUIT && s.isTyped(c) && !s.HangUp && s.DetachKey.key() != ansi.NoKey
 	return s.Signals && !isDetachKey
 }
 
@@ -84,6 +90,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	}
 	missed := &gaps{agent: agent, streams: streams, display: shown}
 	local.Lost = missed.lost
+	local.Contiguous = !local.Watched
 	if local.Watched && !streams.Complete {
 		local.Skipped = missed.skip
 	}
@@ -110,6 +117,13 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	if c.Interactive() && !c.WantsJSON() && (streams.Pty || streams.Persist) {
 		local.Patience = agentclient.Forever
 		local.Notice = status.Status
+		clearStatus := local.Connected
+		local.Connected = func(is bool) {
+			clearStatus(is)
+			if is {
+				shown.resume()
+			}
+		}
 		agent.Attend(status)
 	}
 	// Catch SIGPIPE, so that writing to a closed pipe returns an error instead of killing this process. fleet

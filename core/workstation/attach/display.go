@@ -31,6 +31,15 @@ func (d *display) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// resume repeats the start of an escape sequence that the status line has cut off.
+func (d *display) resume() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if start := d.output.Incomplete(); len(start) > 0 {
+		d.w.Write(start)
+	}
+}
+
 // reset restores the terminal's default modes. It writes nothing if no mode is changed.
 func (d *display) reset() {
 	d.mu.Lock()
@@ -54,7 +63,6 @@ type gaps struct {
 
 	missing atomic.Int64 // deleted bytes that make the command fail
 	skipped atomic.Int64
-	first   atomic.Int64 // the offset of the first skipped byte
 }
 
 // lost implements agentclient.Attachment.Lost.
@@ -67,26 +75,25 @@ func (g *gaps) lost(from, to int64) {
 
 // skip implements agentclient.Attachment.Skipped. The note goes to the main screen, where it stays in the scrollback.
 func (g *gaps) skip(from, to int64) {
-	if g.skipped.Add(to-from) == to-from {
-		g.first.Store(from)
-	}
+	g.skipped.Add(to - from)
 	g.display.reset()
-	g.agent.One.Stderr.Printf("\r\n%s\r\n", g.skipNote(from, to-from))
+	g.agent.One.Stderr.Printf("\r\n%s\r\n", g.skipNote(to-from))
 }
 
 // summarize repeats the notes at the end, because they have scrolled away.
 func (g *gaps) summarize() {
 	if size := g.skipped.Load(); size > 0 {
-		g.agent.One.Notef("\n%s", g.skipNote(g.first.Load(), size))
+		g.agent.One.Notef("\n%s", g.skipNote(size))
 	}
 }
 
-func (g *gaps) skipNote(from, size int64) string {
+// skipNote names a file and not a pager, for which the program would have to wait.
+func (g *gaps) skipNote(size int64) string {
 	machine := command.Quote(g.agent.Target.Name())
 	if meet.IsMeeting(g.agent.Target) {
 		machine = "--via-depot " + machine
 	}
-	return fmt.Sprintf("fleet: skipped %d bytes; to read it: fleet attach %s %s --from %d </dev/null | less -R", size, machine, *g.streams.Session, from)
+	return fmt.Sprintf("fleet: skipped %d bytes; to save all that is kept (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log", size, machine, *g.streams.Session)
 }
 
 // check returns an error if a pipe or a file has not got all output.

@@ -76,7 +76,7 @@ const (
 
 // keyboard filters the input of a terminal in raw mode. The detach key leaves the session. So do Enter, a tilde and a dot, and
 // two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down. All other input passes
-// unchanged, and so does a bracketed paste. Only a tilde is ever held back.
+// unchanged, and so does a bracketed paste.
 type keyboard struct {
 	r        io.Reader
 	detach   ansi.Key
@@ -103,7 +103,8 @@ func (k *keyboard) Read(p []byte) (int, error) {
 		for i := 0; i < n && k.left == nil; i++ {
 			k.add(p[i])
 		}
-		if len(k.sequence) > k.passed { // it may be the Escape key, which must not wait
+		mayBeTyped := len(k.sequence) <= 2 || k.passed > 0 // the Escape key must not wait, and neither must what follows it
+		if mayBeTyped && len(k.sequence) > k.passed {
 			k.pass(k.sequence[k.passed:])
 			k.passed = len(k.sequence)
 		}

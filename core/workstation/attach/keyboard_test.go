@@ -39,6 +39,7 @@ func TestKeysThatLeave(t *testing.T) { // R34
 		"kitty":                        {"", "\x1b[92;5u", "", detached},
 		"kitty with Num Lock":          {"", "\x1b[92;133:1u", "", detached},
 		"kitty with another layout":    {"", "\x1b[1105::92;5u", "", detached},
+		"kitty in two reads":           {"", "\x1b[92|;5u", "", detached},
 		"kitty with Alt":               {"", "\x1b[92;7u", "\x1b[92;7u", errTerminalGone},
 		"modifyOtherKeys":              {"", "\x1b[27;5;92~", "", detached},
 		"tilde":                        {"", "a\r|~|.", "a\r", detached},

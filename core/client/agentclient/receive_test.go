@@ -1,0 +1,32 @@
+package agentclient
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// recordedHost records what the client sends.
+type recordedHost struct{ bytes.Buffer }
+
+func (*recordedHost) Close() error { return nil }
+
+func TestPipeGetsNothingAfterGap(t *testing.T) { // R34
+	frames := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{})
+	frames = frame.AppendData(frames, frame.Stdout, 0, []byte("before"))
+	frames = frame.AppendLost(frames, 6, 10)
+	frames = frame.AppendData(frames, frame.Stdout, 10, []byte("after"))
+	var out strings.Builder
+	var host recordedHost
+	f := newFollower(Attachment{Stdout: &out, Contiguous: true}, 0)
+	_, _, err := new(Client).follow(t.Context(), &Stream{rw: &host, Reader: frame.NewReader(bytes.NewReader(frames))}, "s_1", f)
+	if fault.CodeOf(err) != "output_missing" || out.String() != "before" {
+		t.Errorf("got %q, %v", &out, err)
+	}
+	if !bytes.HasSuffix(host.Bytes(), appendLeave(nil)) {
+		t.Error("the session still waits for the client")
+	}
+}
