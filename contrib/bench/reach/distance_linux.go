@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -62,8 +63,8 @@ func distance(ctx context.Context, b *bench) error {
 	return nil
 }
 
-func (f farBox) setSpeed(bytes int) {
-	f.link.SetProfile(wan.Profile{Delay: oneWay, UpBytes: bytes, DownBytes: bytes})
+func (f farBox) setSpeed(perSecond int) {
+	f.link.SetProfile(wan.Profile{Delay: oneWay, UpBytes: perSecond, DownBytes: perSecond})
 }
 
 // shellArgs returns the arguments of sh for a script in which $ssh has its configuration.
