@@ -100,7 +100,7 @@ func (s *archiveSource) unpackWhole(ctx context.Context, offer *depot.Offer, dir
 		return err
 	}
 	defer archive.Close()
-	s.downloaded += s.files.SizeBytes
+	s.downloaded += min(archive.Bytes, s.files.SizeBytes)
 	if s.release == "" || !s.kept.HasRoom(s.files.SizeBytes) {
 		return s.unpackChecked(archive, dir)
 	}
@@ -112,12 +112,23 @@ func (s *archiveSource) unpackWhole(ctx context.Context, offer *depot.Offer, dir
 	return err
 }
 
-// applyPatch returns the verified archive. It returns nil and no error if there is no patch for what this machine has.
-func (s *archiveSource) applyPatch(ctx context.Context, offer *depot.Offer) (*os.File, error) {
-	if offer == nil {
-		return nil, nil
+// choosePatch returns the first patch whose base this machine has, and that base.
+func (s *archiveSource) choosePatch(first *depot.Offer) (*depot.Offer, *os.File) {
+	for offer := first; offer != nil && s.release != ""; offer = offer.Patch {
+		base := s.openKept(offer.Base)
+		if offer.Base == "" && s.kept.HasRoom(s.files.SizeBytes) {
+			base, _ = os.Open(os.DevNull) // nil after a failure
+		}
+		if base != nil {
+			return offer, base
+		}
 	}
-	base := s.openKept(offer.Base)
+	return nil, nil
+}
+
+// applyPatch returns the verified archive. It returns nil and no error if there is no patch for what this machine has.
+func (s *archiveSource) applyPatch(ctx context.Context, first *depot.Offer) (*os.File, error) {
+	offer, base := s.choosePatch(first)
 	if base == nil {
 		return nil, nil
 	}

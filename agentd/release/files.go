@@ -19,8 +19,11 @@ import (
 const (
 	// maxKeptBytes limits the archives of all releases together.
 	maxKeptBytes = 4 << 30
-	// LowDisk is the free space below which archives are dropped, in bytes. That happens before the machine warns of its disk.
+	// LowDisk is the free space below which the archives of previous versions are dropped, in bytes. That happens before the
+	// machine warns of its disk.
 	LowDisk = floor.DiskWarn + 256<<20
+	// fullDisk is the free space below which no archive stays. That happens before the disk blocks orders.
+	fullDisk = floor.DiskBlock + 64<<20
 )
 
 // The symbolic links that say which version an archive belongs to.
@@ -106,37 +109,41 @@ func (f Files) keepOnly(exists func(release string) bool) {
 	}
 }
 
-// spareBytes returns the free space above LowDisk, which can be negative.
-func (f Files) spareBytes() int64 {
+func (f Files) freeBytes() int64 {
 	var disk syscall.Statfs_t
 	if syscall.Statfs(filepath.Dir(f.dir), &disk) != nil || disk.Blocks == 0 { // a file system without a limit reports no blocks
-		return maxKeptBytes
+		return maxKeptBytes + LowDisk
 	}
-	return int64(disk.Bavail)*int64(disk.Bsize) - LowDisk
+	return int64(disk.Bavail) * int64(disk.Bsize)
 }
 
-// HasRoom reports whether the disk can take this many bytes without running low.
-func (f Files) HasRoom(size int64) bool { return size <= f.spareBytes() }
+// neededBeside returns the free space that makes the base of the next patch worth keeping: room for the patch's result, and
+// for its files.
+func neededBeside(size int64) int64 { return min(fullDisk+2*size, LowDisk) }
 
-// MakeRoom drops archives until HasRoom is true, and until they are within their limit.
-func (f Files) MakeRoom(size int64) { f.drop(size-f.spareBytes(), maxKeptBytes) }
+// HasRoom reports whether the disk can keep a further archive of this size.
+func (f Files) HasRoom(size int64) bool { return f.freeBytes()-size >= neededBeside(size) }
+
+// MakeRoom drops the archives that the disk cannot keep once this many bytes are written, and those beyond their limit.
+func (f Files) MakeRoom(size int64) { f.drop(f.freeBytes()-size, maxKeptBytes) }
 
 type keptArchive struct {
-	path string
-	size int64
+	path      string
+	size      int64
+	needsFree int64 // bytes
 }
 
-// drop frees "lacking" bytes, and leaves at most "limit" bytes.
-func (f Files) drop(lacking, limit int64) {
+// drop applies each archive's need to a disk with "free" bytes, and leaves at most "limit" bytes.
+func (f Files) drop(free, limit int64) {
 	archives := f.inDropOrder()
 	var total int64
 	for _, a := range archives {
 		total += a.size
 	}
-	lacking = max(lacking, total-limit)
 	for _, a := range archives {
-		if lacking > 0 && os.Remove(a.path) == nil {
-			lacking -= a.size
+		if (free < a.needsFree || total > limit) && os.Remove(a.path) == nil {
+			free += a.size
+			total -= a.size
 		}
 	}
 }
@@ -153,8 +160,9 @@ func (f Files) inDropOrder() []keptArchive {
 			if err != nil || !info.Mode().IsRegular() {
 				continue
 			}
-			a := keptArchive{filepath.Join(dir, e.Name()), info.Size()}
+			a := keptArchive{filepath.Join(dir, e.Name()), info.Size(), neededBeside(info.Size())}
 			if e.Name() == f.linked(release.Name(), linkPrevious) {
+				a.needsFree = LowDisk
 				previous = append(previous, a)
 			} else {
 				others = append(others, a)

@@ -17,7 +17,7 @@ func digestOf(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]
 func filesAfter(t *testing.T, attempts string) Files {
 	data := t.TempDir()
 	f := FilesIn(data)
-	if !f.HasRoom(1 << 20) {
+	if f.freeBytes() < LowDisk+1<<20 {
 		t.Skip("the disk is too full to keep archives")
 	}
 	for word := range strings.FieldsSeq(attempts) {
@@ -61,11 +61,11 @@ func TestMachineKeepsCurrentAndPreviousFiles(t *testing.T) { // R53
 
 func TestPreviousFilesAreDroppedFirst(t *testing.T) {
 	for _, c := range []struct {
-		lacking, limit int64
-		want           string
-	}{{0, 2, "ab"}, {1, 2, "b"}, {-5, 1, "b"}, {2, 2, ""}} {
+		free, limit int64
+		want        string
+	}{{LowDisk, 2, "ab"}, {LowDisk - 1, 2, "b"}, {LowDisk + 5, 1, "b"}, {fullDisk + 1, 2, "b"}, {fullDisk, 2, ""}} {
 		f := filesAfter(t, "a b")
-		f.drop(c.lacking, c.limit)
+		f.drop(c.free, c.limit)
 		if got := keptLetters(f); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}

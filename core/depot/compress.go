@@ -21,8 +21,8 @@ const (
 	sampleSize = 8 << 10
 )
 
-// AcceptCompression names the first reader twice, which lets the machine compress. No reader may have a released fleet, which
-// cannot read compressed objects.
+// AcceptCompression names the first reader twice, which lets the writer compress. Programs up to 93ec24a9 cannot read
+// compressed objects. Never use it for a secret beside data that another key has chosen, because the size would tell about the secret.
 //
 // A field of the order cannot say this, because released agents refuse unknown fields, and an agent can be rolled back
 // while the order waits or uploads. Such an agent merely seals twice for that reader.
@@ -39,13 +39,16 @@ func acceptsCompression(readers []string) (distinct []string, accepts bool) {
 }
 
 // compress returns the compressed body, or nil if that would save less than a tenth.
-func compress(body []byte) []byte {
+func compress(body []byte, stream string) []byte {
 	if len(body) < minCompressed {
 		return nil
 	}
 	w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an invalid level
 	if len(body) > 2*samples*sampleSize && deflate(w, sampleOf(body)) == nil {
 		return nil // compressing all of it would cost the time and the memory for nothing
+	}
+	if stream == Files { // a person's computer compresses once, and many machines download
+		w, _ = flate.NewWriter(nil, flate.DefaultCompression)
 	}
 	return deflate(w, body)
 }

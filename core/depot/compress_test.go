@@ -36,8 +36,8 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 }
 
 func FuzzDecompress(f *testing.F) {
-	f.Add(compress(make([]byte, minCompressed)))
-	f.Add(compress(make([]byte, MaxObject+1)))
+	f.Add(compress(make([]byte, minCompressed), Output))
+	f.Add(compress(make([]byte, MaxObject+1), Output))
 	f.Fuzz(func(t *testing.T, compressed []byte) {
 		if body, _ := decompress(compressed); len(body) > MaxObject {
 			t.Errorf("got %d bytes", len(body))

@@ -37,8 +37,8 @@ func sha256Hex(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data
 // macHex returns the HMAC at the end of an object's bytes, in hexadecimal.
 func macHex(data []byte) string { return hex.EncodeToString(data[max(len(data)-sha256.Size, 0):]) }
 
-// SendFiles uploads an archive, and returns what an order must say about it.
-func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Reader) (*wire.OrderFiles, error) {
+// SendFiles uploads an archive, and returns what an order must say about it. For "compress", see AcceptCompression.
+func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Reader, compress bool) (*wire.OrderFiles, error) {
 	key, err := NewKey()
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	if err != nil {
 		return nil, err
 	}
-	s := &fileSender{room: room, writer: NewWriter(&grant, route), readers: []string{key.Reader()}}
+	s := &fileSender{room: room, writer: NewWriter(&grant, route), readers: []string{key.Reader()}, compress: compress}
 	defer s.writer.Close()
 	defer s.await()
 
@@ -93,15 +93,20 @@ func inPieces(archive io.Reader, files *wire.OrderFiles, use func(number int, pi
 
 // fileSender uploads one object while its caller reads and seals the next.
 type fileSender struct {
-	room    Reservation
-	writer  *Writer
-	readers []string
-	upload  chan error // the result of the upload that runs, or nil
+	room     Reservation
+	writer   *Writer
+	readers  []string
+	compress bool
+	upload   chan error // the result of the upload that runs, or nil
 }
 
 // send starts the upload of an object once the previous one has succeeded. It returns the object's URL and bytes.
 func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool) (objectURL string, data []byte, err error) {
-	if data, err = o.Seal(s.readers, body, last); err != nil {
+	readers := s.readers
+	if s.compress && o.Stream == Files { // the index has the depot's URLs
+		readers = AcceptCompression(readers)
+	}
+	if data, err = o.Seal(readers, body, last); err != nil {
 		return "", nil, err
 	}
 	if objectURL, err = s.room.ObjectURL(o); err != nil {

@@ -29,6 +29,8 @@ type KeptFiles struct {
 	wire.OrderFiles
 	Prefix string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
 	MACs   []string `json:"macs"`
+	// StoredBytes is the size of the objects. It is 0 if a program up to 4327fdef has stored them.
+	StoredBytes int64 `json:"stored_bytes,omitempty"`
 }
 
 // Format implements fmt.Formatter, so that the key cannot be printed by mistake.
@@ -51,10 +53,11 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 		if failed.Load() {
 			return uploads.Wait()
 		}
-		data, err := Object{slot, Files, number}.Seal([]string{key.Reader()}, piece, last)
+		data, err := Object{slot, Files, number}.Seal(AcceptCompression([]string{key.Reader()}), piece, last) // every program that knows releases can read it
 		if err != nil {
 			return err
 		}
+		k.StoredBytes += int64(len(data))
 		k.MACs = append(k.MACs, macHex(data))
 		uploads.Go(func() error {
 			err := shelf.Put(ctx, room, k.name(number), data, time.Time{})
@@ -68,8 +71,8 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 	return k, cmp.Or(err, uploads.Wait())
 }
 
-// Offer uploads an index with URLs to the archive and its patch, and returns what an order must say about it. The patch can be nil.
-func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route, patch *KeptPatch) (*wire.OrderFiles, error) {
+// Offer uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
+func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route, patches []*KeptPatch) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.Of(k.Key))
 	if err != nil {
 		return nil, err
@@ -78,11 +81,13 @@ func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, ro
 	if err != nil {
 		return nil, err
 	}
-	if patch != nil {
-		if offer.Patch, err = patch.withURLs(shelf, room); err != nil {
+	last := offer
+	for _, patch := range patches {
+		if last.Patch, err = patch.withURLs(shelf, room); err != nil {
 			return nil, err
 		}
-		offer.Patch.Base = patch.Base
+		last = last.Patch
+		last.Base = patch.Base
 	}
 	return withIndex(ctx, room, route, k.OrderFiles, key, offer.index())
 }

@@ -88,7 +88,7 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 		flag[0] = flagLast
 	}
 	if mayCompress {
-		if compressed := compress(body); compressed != nil {
+		if compressed := compress(body, o.Stream); compressed != nil {
 			flag[0] |= flagCompressed
 			body = compressed
 		}

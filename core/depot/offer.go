@@ -12,7 +12,7 @@ import (
 // KeptPatch describes a patch on a Shelf (see package patch). It is stored like an archive, with a key of its own.
 type KeptPatch struct {
 	KeptFiles
-	Base string `json:"base"` // the SHA-256 of the archive that the patch applies to
+	Base string `json:"base"` // the SHA-256 of the archive that the patch applies to; empty for a patch from nothing
 }
 
 // Offer says where the objects of an archive or a patch are. The hash in the signed order covers all of it.
@@ -20,8 +20,9 @@ type Offer struct {
 	Files wire.OrderFiles `json:"files"`
 	Lines string          `json:"lines"` // as in the stream Index
 	Base  string          `json:"base"`  // set for a patch; see KeptPatch
-	// Patch is a shorter way to the same archive, or nil.
-	Patch *Offer `json:"-"`
+	// Patch is a shorter way to the same archive, or nil. In a patch, it is the next one to try, which the agent of
+	// 4327fdef ignores.
+	Patch *Offer `json:"next,omitempty"`
 }
 
 // Format implements fmt.Formatter, so that the key cannot be printed by mistake.

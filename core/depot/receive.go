@@ -46,13 +46,19 @@ func (c *Client) ReceiveOffer(ctx context.Context, files *wire.OrderFiles, dir s
 	return parseIndex(*files, body), nil
 }
 
+// Received reads an archive or a patch.
+type Received struct {
+	io.ReadCloser
+	Bytes int64 // of its objects, which can be compressed
+}
+
 // Receive downloads an archive or a patch into a directory, and returns a reader for it. It continues at the byte after a
 // lost connection, and where an earlier call with this directory has ended. It calls tell() after each progress and each
 // failed attempt.
 //
 // The reader returns only bytes that the order's signer sent. It removes what it has read from the directory, so the
 // archive and its files together need little more space than either. The caller must close it.
-func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell func(wire.OrderDownload)) (io.ReadCloser, error) {
+func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell func(wire.OrderDownload)) (*Received, error) {
 	key, err := ParseKey(secret.Of(offer.Files.Key))
 	if err != nil {
 		return nil, err
@@ -60,6 +66,7 @@ func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell fun
 	r := &receiver{client: c, dir: dir, tell: tell, size: offer.Files.SizeBytes}
 	slot := filesSlot(&offer.Files)
 	var macs []string
+	received := new(Received)
 	for line := range strings.Lines(offer.Lines) {
 		mac, objectURL, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		o := Object{slot, Files, len(macs)}
@@ -67,10 +74,15 @@ func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell fun
 			return nil, err
 		}
 		macs = append(macs, mac)
+		received.Bytes += int64(r.current.data.Len())
+		r.complete += FilesPiece // progress counts the bytes before compression
+		r.current.most = 0
+		r.report("")
 	}
 	r.current = arrival{}
 	next := Object{slot, Files, 0}
-	return Concatenate(ctx, func(context.Context) ([]byte, bool, error) {
+	left := offer.Files.SizeBytes // the caller has room for no more
+	received.ReadCloser = Concatenate(ctx, func(context.Context) ([]byte, bool, error) {
 		o := next
 		next.Number++
 		data, err := os.ReadFile(r.path(o))
@@ -81,8 +93,14 @@ func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell fun
 		if o.Number >= len(macs) || macHex(data) != macs[o.Number] {
 			return nil, false, ErrWrongFiles
 		}
-		return o.Open(key, data) // checks that the HMAC belongs to the bytes
-	}), nil
+		body, last, err := o.Open(key, data) // checks that the HMAC belongs to the bytes
+		left -= int64(len(body))
+		if left < 0 {
+			return nil, false, ErrWrongFiles
+		}
+		return body, last, err
+	})
+	return received, nil
 }
 
 func (r *receiver) path(o Object) string {
@@ -120,7 +138,6 @@ func (r *receiver) get(ctx context.Context, o Object, objectURL string, valid fu
 			return err
 		}
 	}
-	r.complete += int64(a.data.Len())
 	return nil
 }
 
@@ -133,7 +150,7 @@ func (r *receiver) attempt(ctx context.Context, objectURL string) error {
 }
 
 func (r *receiver) report(stuck string) {
-	received := min(r.complete+int64(r.current.most), r.size) // objects are slightly larger than their bodies
+	received := min(r.complete+int64(min(r.current.most, FilesPiece)), r.size) // objects are slightly larger than their bodies
 	r.tell(wire.OrderDownload{ReceivedBytes: received, SizeBytes: r.size, Stuck: stuck})
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,7 +25,7 @@ type buildWorld struct {
 	patchesProgram string
 }
 
-func newBuildWorld(t *testing.T, machines ...string) *buildWorld {
+func newBuildWorld(t testing.TB, machines ...string) *buildWorld {
 	w := &buildWorld{world: newWorldOf(t, "planed", withoutBlockers(t, bin)), agents: map[string]*agent{}}
 	w.app = w.root + "/app"
 	w.script = w.root + "/deploy.sh"
@@ -71,10 +72,15 @@ func (w *buildWorld) wantWords(text, words string) {
 	}
 }
 
-// wantDownload checks the last order of a machine.
-func (w *buildWorld) wantDownload(machine string, least, most int64) {
+func (w *buildWorld) buildPatcher() {
+	if err := programs.Build(filepath.Dir(w.patchesProgram), nil, "fleet-plugins"); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// lastDownload waits for the end of a machine's last order.
+func (w *buildWorld) lastDownload(machine string) (last wire.OrderRecord) {
 	w.t.Helper()
-	var last wire.OrderRecord
 	w.poll("the order's end", func() error {
 		var list struct{ Orders []wire.OrderRecord }
 		if err := json.Unmarshal([]byte(w.must("fleet", "order", "ls", "--machine", machine, "--json")), &list); err != nil {
@@ -86,6 +92,13 @@ func (w *buildWorld) wantDownload(machine string, least, most int64) {
 		}
 		return nil
 	})
+	return last
+}
+
+// wantDownload checks the last order of a machine.
+func (w *buildWorld) wantDownload(machine string, least, most int64) {
+	w.t.Helper()
+	last := w.lastDownload(machine)
 	if d := last.Downloaded; !last.Succeeded() || d == nil || d.ReceivedBytes < least || d.ReceivedBytes > most {
 		w.t.Fatalf("%s: want a success with %d to %d bytes, got %+v", last.ID, least, most, d)
 	}
@@ -99,9 +112,7 @@ func (w *buildWorld) keptArchives(machine string) []string {
 func TestMachinesDownloadOnlyWhatHasChanged(t *testing.T) { // R53
 	t.Parallel()
 	w := newBuildWorld(t, "pilot", "shop")
-	if err := programs.Build(filepath.Dir(w.patchesProgram), nil, "fleet-plugins"); err != nil {
-		t.Fatal(err)
-	}
+	w.buildPatcher()
 	const whole, patch = 200_000, 5000
 	content := make([]byte, whole)
 	rand.Read(content)
@@ -154,7 +165,9 @@ func TestMachinesDownloadOnlyWhatHasChanged(t *testing.T) { // R53
 }
 
 func (w *buildWorld) buildOf(mib int64) {
-	writeText(w.t, w.app, "ok")
+	content := make([]byte, min(mib, 128)<<20)    // larger builds are refused unread
+	mathrand.NewChaCha8([32]byte{}).Read(content) // zeros would take no space in the depot
+	writeText(w.t, w.app, "ok"+string(content))
 	if err := os.Truncate(w.app, mib<<20); err != nil {
 		w.t.Fatal(err)
 	}

@@ -6,10 +6,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 func must(t testing.TB, err error) {
@@ -135,5 +138,21 @@ func TestFetchedArchiveKeepsToItsLimits(t *testing.T) {
 		if _, err := unpack(nested(c.levels), t.TempDir(), false, c.maxEntries); !errors.Is(err, c.want) {
 			t.Errorf("%d levels with a limit of %d entries: got %v, want %v", c.levels, c.maxEntries, err, c.want)
 		}
+	}
+}
+
+func TestSurveyNamesWhatDoesNotTravel(t *testing.T) {
+	t.Chdir(t.TempDir())
+	must(t, errors.Join(os.MkdirAll("app/tmp", 0o700), os.Chmod("app/tmp", os.ModeSticky|0o700),
+		os.WriteFile("app/a", nil, 0o600), os.Link("app/a", "app/b"),
+		os.WriteFile("app/su", nil, 0o600), os.Chmod("app/su", os.ModeSetuid|0o700), os.Link("app/su", "outside"),
+		os.Symlink("../a", "app/tmp/inside"), os.Symlink("../outside", "app/up"), os.Symlink("/etc", "app/whole"),
+		os.WriteFile("app/ping", nil, 0o700)))
+	want := map[Loss][]string{LosesMode: {"app/su", "app/tmp"}, LosesHardLink: {"app/b"}, LosesTarget: {"app/up", "app/whole"}}
+	if unix.Setxattr("app/ping", "security.capability", []byte{3: 2, 19: 0}, 0) == nil { // only root can
+		want[LosesCapabilities] = []string{"app/ping"}
+	}
+	if got, err := Measure([]string{"app"}); err != nil || !reflect.DeepEqual(got.Losses, want) {
+		t.Errorf("got %v, %v", got.Losses, err)
 	}
 }

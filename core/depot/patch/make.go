@@ -23,23 +23,24 @@ const (
 // ErrTooDifferent means that a patch would have more than half the size of its archive.
 var ErrTooDifferent = errors.New("a patch would save less than half")
 
-// Make writes the patch that turns the base into the target.
+// Make writes the patch that turns the base into the target. The base can be empty.
 func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) error {
 	baseEntries, err := entriesOf(base)
 	if err != nil {
 		return err
 	}
-	byPath := map[string]span{}
-	for _, e := range baseEntries {
-		byPath[e.path] = e.span
-	}
 	entries, err := entriesOf(target)
 	if err != nil {
 		return err
 	}
+	byPath := predecessors(baseEntries, entries)
+	level := zstd.SpeedBestCompression
+	if base.Size() == 0 { // all bytes are new, and the best level would take five times as long
+		level = zstd.SpeedBetterCompression
+	}
 	m := &maker{patch: patch, base: base, target: target, budget: target.Size() / 2,
 		before: make([]byte, maxNew), after: make([]byte, maxNew), dictionary: make([]byte, maxDictionary)}
-	m.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithWindowSize(zstdWindow))
+	m.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(level), zstd.WithWindowSize(zstdWindow))
 	if err != nil {
 		return err
 	}

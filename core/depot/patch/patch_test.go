@@ -136,3 +136,19 @@ func FuzzEntries(f *testing.F) {
 		}
 	})
 }
+
+func TestRenamedFileIsComparedWithItsPredecessor(t *testing.T) {
+	bundle := random(1, 100_000)
+	for before, after := range map[string]string{
+		"app/index-a1.js":   "app/index-b2.js",
+		"app/a1.js":         "app/b2.js",
+		"app/a1/main.js":    "app/b2/main.js",
+		"app-1/lib/main.js": "app-2/lib/main.js",
+		"server-1.0":        "server-1.1",
+	} {
+		base := files{before: bundle, "app/index-c3.js": random(2, 50_000), "app/index-d4.js": random(3, 200_000)}
+		if size := len(roundTrip(t, base.archive(), files{after: bundle[1000:]}.archive())); size > 1000 {
+			t.Errorf("%s: the patch has %d bytes", after, size)
+		}
+	}
+}

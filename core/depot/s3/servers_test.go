@@ -129,7 +129,7 @@ func (s *server) check(want Uploads, others ...Uploads) {
 		b.Uploads = uploads
 		room, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
 		must(t, err)
-		files, err := depot.SendFiles(t.Context(), room, depot.Route{}, bytes.NewReader(make([]byte, depot.FilesPiece+1)))
+		files, err := depot.SendFiles(t.Context(), room, depot.Route{}, bytes.NewReader(make([]byte, depot.FilesPiece+1)), false)
 		must(t, err)
 		_, err = b.Follow(t.Context(), files.Index)
 		must(t, err)

@@ -38,7 +38,7 @@ func (f *fixture) behindLink(faults badlink.Faults) *badlink.Link {
 }
 
 func (f *fixture) send(archive []byte) *wire.OrderFiles {
-	files, err := depot.SendFiles(f.t.Context(), f.room(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive))
+	files, err := depot.SendFiles(f.t.Context(), f.room(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive), true)
 	must(f.t, err)
 	return files
 }
@@ -251,5 +251,17 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 				t.Errorf("want %v, got %d bytes and %v", c.err, len(got), err)
 			}
 		})
+	}
+}
+
+func TestArchiveCannotUnpackToMoreThanItsOrderSays(t *testing.T) {
+	f := newFixture(t)
+	files := f.send(make([]byte, 1<<20))
+	if archive, last, err := f.receive(files, t.TempDir()); err != nil || len(archive) != 1<<20 || last.ReceivedBytes != last.SizeBytes {
+		t.Errorf("got %d bytes, %+v, %v", len(archive), last, err)
+	}
+	files.SizeBytes--
+	if _, _, err := f.receive(files, t.TempDir()); !errors.Is(err, depot.ErrWrongFiles) {
+		t.Errorf("got %v", err)
 	}
 }

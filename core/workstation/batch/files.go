@@ -115,7 +115,10 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
 	archive, done := Archive(job.Files)
 	defer done()
-	files, err := depot.SendFiles(ctx, recordingRoom{room, c.Store, u}, c.Depot.Route, archive)
+	// Compression came to agents together with releases.
+	tooOld := func(a *Addressee) bool { return a.Lacks(wire.FeatureReleases) }
+	compress := p.keepsAbout && !slices.ContainsFunc(p.Addressees, tooOld)
+	files, err := depot.SendFiles(ctx, recordingRoom{room, c.Store, u}, c.Depot.Route, archive, compress)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}

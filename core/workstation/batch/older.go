@@ -49,6 +49,9 @@ func (a *Addressee) unmetNeed(lacks func(feature string) bool) *featureNeed {
 	return nil
 }
 
+// Lacks reports whether the plane says that the machine's agent lacks one of wire.OrderFeatures.
+func (a *Addressee) Lacks(feature string) bool { return a.lacks[feature] }
+
 // readOlder asks the plane which programs are older, and calls markOlder.
 func (p *Plan) readOlder(ctx context.Context) error {
 	ids := make([]string, len(p.Addressees))

@@ -3,6 +3,8 @@ package batch
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 
 	"golang.org/x/crypto/ssh"
 
@@ -12,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // DepotUsage returns how full the built-in depot is. It returns nil for a bucket, and if the depot does not say.
@@ -31,9 +34,13 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 // prepareSpace refuses files that can never fit, before their upload. If they would crowd the depot, it frees the files of the
 // team's earlier batches, because a job in a fresh container has no local record of them.
 func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
-	size, err := parcel.Measure(job.Files.Paths())
+	survey, err := parcel.Measure(job.Files.Paths())
+	size := survey.Bytes
 	if errors.Is(err, parcel.ErrTooLarge) {
 		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
+	}
+	for _, loss := range slices.Sorted(maps.Keys(survey.Losses)) {
+		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, view.Names(survey.Losses[loss]))
 	}
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // asking takes as long as trying
 	if err != nil || job.Files.Empty() || smallVersion {                // the upload reports a file that it cannot read

@@ -115,7 +115,7 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 		return err
 	}
 	if v.Files == v.Number || v.Promotes != 0 {
-		s.addPatch(ctx, r, ready.Delivery)
+		s.addPatches(ctx, r, ready)
 	}
 	v.EntryParts = len(r.ObjectsOf(history.KindEntries, v.Number))
 	work := *v.Content
@@ -141,7 +141,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 	}
 	work := v.Content
 	archive, done := batch.Archive(job.Files)
-	work.Files, err = depot.KeepFiles(ctx, s.shelf.Store, room, history.FilesPrefix(v.Release, v.Number), archive)
+	work.Files, err = depot.KeepFiles(ctx, s.shelf.CachedFiles(), room, history.FilesPrefix(v.Release, v.Number), archive)
 	done()
 	if err != nil {
 		left := s.dropFiles(ctx, r, work.Files)

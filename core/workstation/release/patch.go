@@ -1,98 +1,185 @@
 package release
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/depot/patch"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // A patch is only a shortcut. No failure in this file fails a command, and a machine verifies the result of each patch.
 
-// minPatched is the size from which an archive is worth a patch, in bytes.
-const minPatched = 64 << 10
+// downloads says what the machines of a delivery can start from.
+type downloads struct {
+	machines []planner.Holding
+	archives map[string]*depot.KeptFiles // by their digests
+	notes    []string                    // for the plan
+}
 
-// mostInstalled returns a version with the files that most of the machines have, or nil. In a tie, the later files win.
-func mostInstalled(r *history.Release, machines []*history.Machine) (most *history.Revision) {
-	counts := map[int64]int{}
-	for _, m := range machines {
-		v := r.Revision(m.Installed(r.Name).Number)
+func (s *sender) planDownloads(r *history.Release, d *planner.Delivery, orders *batch.Plan) downloads {
+	v := d.Version
+	if v.Files == 0 {
+		return downloads{}
+	}
+	plan := s.findHoldings(r, d, orders)
+	var target depot.KeptFiles
+	if v.Content.Files != nil {
+		target = *v.Content.Files
+	} else if survey, err := parcel.Measure(s.draftFiles.Paths()); err == nil {
+		target.SizeBytes = survey.Bytes
+	}
+	useful := []string{target.SHA256}
+	for _, p := range v.Content.Patches() {
+		useful = append(useful, p.Base)
+	}
+	if isNew := r.Revision(v.Number) == nil; isNew { // it gets patches, or is a rollback to files that the machines keep
+		useful = append(useful, planner.PatchBases(target.SHA256, plan.machines)...)
+	}
+	if d.Action() == planner.Installs {
+		plan.notes = planner.WholeDownloadNotes(target.SizeBytes, useful, plan.machines)
+	}
+	return plan
+}
+
+func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *batch.Plan) downloads {
+	found := downloads{archives: map[string]*depot.KeptFiles{}}
+	installed := map[string]int64{}
+	for _, m := range d.Machines {
+		installed[m.ID] = m.Installed(r.Name).Number
+	}
+	digests := map[int64]string{}
+	for _, number := range slices.Compact(slices.Sorted(maps.Values(installed))) {
+		v := r.Revision(number)
 		if v == nil || v.Files == 0 {
 			continue
 		}
-		counts[v.Files]++
-		if most == nil || cmp.Or(cmp.Compare(counts[v.Files], counts[most.Files]), cmp.Compare(v.Files, most.Files)) > 0 {
-			most = v
+		if files := s.shelf.ReadableFiles(r, v); files != nil {
+			digests[number] = files.SHA256
+			found.archives[files.SHA256] = files
 		}
 	}
-	return most
+	for _, a := range orders.Addressees {
+		if number := installed[a.ID]; a.Err == nil {
+			oldAgent := a.Lacks(wire.FeatureWeekdays) // both came with the same release
+			found.machines = append(found.machines, planner.Holding{Machine: a.Label(), Number: number, Files: digests[number], OldAgent: oldAgent})
+		}
+	}
+	return found
 }
 
-// addPatch gives a new version or promotion the patch from what most of its machines have.
-func (s *sender) addPatch(ctx context.Context, r *history.Release, d *planner.Delivery) {
-	v := d.Version
-	installed := mostInstalled(r, d.Machines)
-	if installed == nil || v.Content.Files == nil || v.Content.Files.SizeBytes < minPatched {
+// addPatches gives a new version or promotion the patches from what its machines have.
+func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prepared) {
+	work := ready.Version.Content
+	if work.Files == nil || work.Files.SizeBytes < planner.MinPatched {
 		return
 	}
-	base := s.shelf.ReadableFiles(r, installed)
-	if base == nil {
-		s.client.Progress.Notef("fleet: machines download all of %s, because this job cannot read the files of %s", v.Mark(), installed.Mark())
-		return
+	maker := patchMaker{sender: s, release: r, ready: ready}
+	defer maker.scratch.close()
+	patches := work.Patches() // a promotion keeps those of its version
+	bases := planner.PatchBases(work.Files.SHA256, ready.downloads.machines)
+	if planner.WantsPatchFromNothing(work.Files, bases, ready.downloads.machines) {
+		bases = append(bases, "")
 	}
-	hasPatch := v.Content.Patch != nil && v.Content.Patch.Base == base.SHA256
-	if hasPatch || base.SHA256 == v.Content.Files.SHA256 {
-		return
+	for i, base := range slices.Backward(bases) {
+		if slices.ContainsFunc(patches, func(p *depot.KeptPatch) bool { return p.Base == base }) {
+			continue
+		}
+		switch made, err := maker.store(ctx, i, base); {
+		case err == nil && base == "": // it fits every machine, so it must be the last choice
+			patches = append(patches, made)
+		case err == nil:
+			patches = slices.Insert(patches, 0, made)
+		case base != "" && ctx.Err() == nil:
+			s.noteNoPatch(ready, base, err)
+		}
 	}
-	switch err := s.storePatch(ctx, r, d, base); {
-	case errors.Is(err, patch.ErrTooDifferent):
-		s.client.Progress.Notef("fleet: machines download all of %s, because %v; patches need uncompressed files that keep their paths", v.Mark(), err)
-	case err != nil && ctx.Err() == nil:
-		s.client.Progress.Notef("fleet: machines download all of %s: cannot make a patch: %v", v.Mark(), err)
+	if len(patches) > 0 {
+		work.Patch, work.MorePatches = patches[0], patches[1:]
 	}
 }
 
-func (s *sender) storePatch(ctx context.Context, r *history.Release, d *planner.Delivery, base *depot.KeptFiles) error {
-	v := d.Version
+func (s *sender) noteNoPatch(ready *prepared, base string, cause error) {
+	var names []string
+	for _, m := range ready.downloads.machines {
+		if m.Files == base {
+			names = append(names, m.Machine)
+		}
+	}
+	why := "fleet cannot make a patch: " + cause.Error()
+	if errors.Is(cause, patch.ErrTooDifferent) {
+		why = cause.Error() + "; patches need uncompressed files"
+	}
+	s.client.Progress.Notef("fleet: %s must download all of %s (%s), because %s", view.Names(names), ready.Version.Mark(),
+		view.DecimalSize(ready.Version.Content.Files.SizeBytes), why)
+}
+
+// patchMaker makes the patches of one revision.
+type patchMaker struct {
+	*sender
+	release *history.Release
+	ready   *prepared
+	scratch scratchFiles
+	target  *io.SectionReader // nil before the first patch
+}
+
+func (m *patchMaker) store(ctx context.Context, number int, base string) (_ *depot.KeptPatch, err error) {
+	v := m.ready.Version
+	if m.target == nil {
+		if m.target, err = m.copyFiles(ctx, &m.scratch, v.Content.Files); err != nil {
+			return nil, err
+		}
+	}
 	var scratch scratchFiles
 	defer scratch.close()
-	from, err := scratch.copyArchive(base.Open(ctx, s.shelf.Store), base)
-	if err != nil {
-		return err
+	from := io.NewSectionReader(strings.NewReader(""), 0, 0)
+	if base != "" {
+		if from, err = m.copyFiles(ctx, &scratch, m.ready.downloads.archives[base]); err != nil {
+			return nil, err
+		}
 	}
-	target := v.Content.Files.Open(ctx, s.shelf.Store)
-	if d.FromDraft {
-		local, done := batch.Archive(s.draftFiles)
+	made, err := scratch.write(func(w io.Writer) error { return patch.Make(ctx, w, from, m.target) })
+	if err != nil {
+		return nil, err
+	}
+	room, err := m.shelf.Room(ctx)
+	if err != nil {
+		return nil, err
+	}
+	prefix := fmt.Sprintf("%s%s%d-", history.FilesPrefix(v.Release, v.Number), history.PatchPiece, number)
+	kept, err := depot.KeepFiles(ctx, m.shelf.Store, room, prefix, made)
+	if err != nil {
+		return nil, errors.Join(err, m.dropFiles(ctx, m.release, kept))
+	}
+	return &depot.KeptPatch{KeptFiles: *kept, Base: base}, nil
+}
+
+// copyFiles takes an archive from the person's files or the cache, and otherwise from the depot.
+func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files *depot.KeptFiles) (*io.SectionReader, error) {
+	nearby := files.Open(ctx, m.shelf.CachedFiles())
+	if m.ready.FromDraft && files == m.ready.Version.Content.Files {
+		local, done := batch.Archive(m.draftFiles)
 		defer done()
-		target = local
+		nearby = local
 	}
-	to, err := scratch.copyArchive(target, v.Content.Files)
-	if err != nil {
-		return err
+	if archive, err := scratch.copyArchive(nearby, files); err == nil {
+		return archive, nil
 	}
-	made, err := scratch.write(func(w io.Writer) error { return patch.Make(ctx, w, from, to) })
-	if err != nil {
-		return err
-	}
-	room, err := s.shelf.Room(ctx)
-	if err != nil {
-		return err
-	}
-	kept, err := depot.KeepFiles(ctx, s.shelf.Store, room, history.FilesPrefix(v.Release, v.Number)+history.PatchPiece, made)
-	if err != nil {
-		return errors.Join(err, s.dropFiles(ctx, r, kept))
-	}
-	v.Content.Patch = &depot.KeptPatch{KeptFiles: *kept, Base: base.SHA256}
-	return nil
+	return scratch.copyArchive(files.Open(ctx, m.shelf.Store), files)
 }
 
 // scratchFiles are temporary files without names, so that a killed command leaves no content behind.

@@ -28,6 +28,7 @@ func emptyPlan(version wire.ReleaseMark) *Plan {
 
 // addBatch adds the machines of a prepared batch.
 func (p *Plan) addBatch(ready *prepared) {
+	p.Warnings = append(p.Warnings, ready.downloads.notes...)
 	byID := map[string]*history.Machine{}
 	for _, m := range ready.Machines {
 		byID[m.ID] = m

@@ -101,7 +101,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	}
 	if v.Files != 0 && !d.UploadsOwnFiles {
 		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-			return v.Content.Files.Offer(ctx, s.shelf.Store, room, s.client.Depot.Route, v.Content.Patch)
+			return v.Content.Files.Offer(ctx, s.shelf.Store, room, s.client.Depot.Route, v.Content.Patches())
 		}
 	}
 	job.Machines, err = s.withLinks(d.Machines)
@@ -153,9 +153,10 @@ func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request
 // prepared is a delivery whose orders are checked, and ready to be signed.
 type prepared struct {
 	*planner.Delivery
-	request batch.Request
-	orders  *batch.Plan
-	frozen  []*history.Machine // they have left the delivery
+	request   batch.Request
+	orders    *batch.Plan
+	frozen    []*history.Machine // they have left the delivery
+	downloads downloads
 }
 
 // prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
@@ -172,7 +173,7 @@ func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Del
 	if err != nil {
 		return nil, err
 	}
-	return &prepared{d, request, orders, frozen}, orders.Check()
+	return &prepared{d, request, orders, frozen, s.planDownloads(r, d, orders)}, orders.Check()
 }
 
 // storeForOrders writes what the depot must have before the plane gets further orders for a version.

@@ -17,10 +17,11 @@ func DownloadWords(d wire.OrderDownload) string {
 
 // DownloadedWords describes wire.OrderRecord.Downloaded, or the sum for several orders.
 func DownloadedWords(d wire.OrderDownload) string {
-	return fmt.Sprintf("downloaded %s for %s", decimalSize(d.ReceivedBytes), decimalSize(d.SizeBytes))
+	return fmt.Sprintf("downloaded %s for %s", DecimalSize(d.ReceivedBytes), DecimalSize(d.SizeBytes))
 }
 
-func decimalSize(bytes int64) string {
+// DecimalSize returns a number of bytes in the units in which links are metered.
+func DecimalSize(bytes int64) string {
 	switch {
 	case bytes < 1e3:
 		return fmt.Sprintf("%d bytes", bytes)

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -171,8 +172,15 @@ type Body struct {
 	Machines Selection             `json:"machines"`
 	Files    *depot.KeptFiles      `json:"files,omitempty"`
 	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
+	// MorePatches follow Patch, which is the only one that the programs of 4327fdef know.
+	MorePatches []*depot.KeptPatch `json:"more_patches,omitempty"`
 	// PlainEnv means that no variable comes from --env-file. Older programs do not say that, so their variables count as secrets.
 	PlainEnv bool `json:"plain_env,omitempty"`
+}
+
+// Patches returns the patches in the sequence in which a machine tries them.
+func (w *Body) Patches() []*depot.KeptPatch {
+	return slices.DeleteFunc(append([]*depot.KeptPatch{w.Patch}, w.MorePatches...), func(p *depot.KeptPatch) bool { return p == nil })
 }
 
 // HasSecretEnv reports whether the variables may be secrets.
@@ -247,7 +255,8 @@ func (o Object) isPatch() bool {
 
 // OfPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
 func (w Body) OfPromotion() Body {
-	return Body{Machines: w.Machines, Pacing: w.Pacing, Patch: w.Patch, Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
+	return Body{Machines: w.Machines, Pacing: w.Pacing, Patch: w.Patch, MorePatches: w.MorePatches,
+		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
 // Digest identifies the work of a version, without its times and pacing. In a team without rings, it includes the selection.
@@ -256,7 +265,7 @@ func (w Body) Digest(v *Revision) ([]byte, error) {
 		w.Machines = Selection{}
 	}
 	w.Pacing, w.Files = wire.Pacing{}, nil
-	w.Patch = nil
+	w.Patch, w.MorePatches = nil, nil
 	w.PlainEnv = false
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.GuardFiles = false

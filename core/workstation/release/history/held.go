@@ -139,7 +139,9 @@ func (r *Release) setPromotion(v *Revision, opened Body) {
 	work := *base.Content
 	work.Machines, work.Pacing = opened.Machines, opened.Pacing
 	work.Work.Window, work.Work.NotBefore = opened.Work.Window, opened.Work.NotBefore
-	work.Patch = cmp.Or(opened.Patch, work.Patch)
+	if opened.Patch != nil {
+		work.Patch, work.MorePatches = opened.Patch, opened.MorePatches
+	}
 	v.Content = &work
 	v.Files, v.SetID = base.Files, base.SetID
 	v.Selects = r.WithinReach(v, matches)

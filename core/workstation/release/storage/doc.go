@@ -11,5 +11,5 @@
 //	index    which revisions a member has left in the depot, so that the removed revisions and accepted losses are no gap
 //	entries  some entries of --each, sealed for the team's key; NUMBER is that of the version that began the set
 //	copies   some of these entries, each sealed for its machine, so that a job can pass them on without reading them
-//	files    the objects of a depot.KeptFiles, as files.NUMBER.PIECE, and of a revision's patch, as files.NUMBER.patch-PIECE
+//	files    the objects of a depot.KeptFiles, as files.NUMBER.PIECE, and of a revision's patches, as files.NUMBER.patch-N-PIECE
 package storage

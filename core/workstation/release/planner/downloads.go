@@ -1,0 +1,85 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+const (
+	// MinPatched is the size from which an archive is worth a patch, in bytes.
+	MinPatched = 64 << 10
+	maxBases   = 3
+)
+
+// Holding says which files of a release a machine has.
+type Holding struct {
+	Machine string
+	Number  int64 // of the installed version, or 0
+	// Files is the digest of that version's archive. It is empty if the command cannot read it.
+	Files    string
+	OldAgent bool // it applies no patches
+}
+
+// PatchBases returns the archives that most of the machines have, except for the target. In a tie, the later version wins.
+func PatchBases(target string, machines []Holding) []string {
+	counts := map[string]int{}
+	latest := map[string]int64{}
+	for _, m := range machines {
+		if m.Files != "" && m.Files != target && !m.OldAgent {
+			counts[m.Files]++
+			latest[m.Files] = max(latest[m.Files], m.Number)
+		}
+	}
+	bases := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(latest[b], latest[a]))
+	})
+	return bases[:min(len(bases), maxBases)]
+}
+
+// WantsPatchFromNothing reports whether a second copy of the whole archive is worth its space. A patch uses Zstandard, which
+// saves about a quarter of what the archive needs with DEFLATE.
+func WantsPatchFromNothing(target *depot.KeptFiles, bases []string, machines []Holding) bool {
+	const least = 1 << 20
+	useful := append([]string{target.SHA256}, bases...)
+	gains := func(m Holding) bool { return !m.OldAgent && m.whyWhole(useful) != "" }
+	return target.StoredBytes >= least && target.StoredBytes < target.SizeBytes/2 && slices.ContainsFunc(machines, gains)
+}
+
+// whyWhole says why a machine downloads the whole archive, or returns "". "useful" has the target and the bases of its patches.
+func (m Holding) whyWhole(useful []string) string {
+	switch {
+	case m.Number == 0:
+		return "no earlier version is installed"
+	case m.OldAgent:
+		return "the agent is too old for patches"
+	case m.Files == "":
+		return "this key cannot read the files of the installed version"
+	case !slices.Contains(useful, m.Files):
+		return "there is no patch from the installed version"
+	}
+	return ""
+}
+
+// WholeDownloadNotes has one line for each reason of whyWhole.
+func WholeDownloadNotes(size int64, useful []string, machines []Holding) (notes []string) {
+	if size < MinPatched {
+		return nil
+	}
+	names := map[string][]string{}
+	for _, m := range machines {
+		if why := m.whyWhole(useful); why != "" {
+			names[why] = append(names[why], m.Machine)
+		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(names)) {
+		notes = append(notes, fmt.Sprintf("%s the whole version (%s before compression), because %s: %s",
+			view.Count(len(names[why]), "machine downloads", "machines download"), view.DecimalSize(size), why, nameset.Text(names[why], 5)))
+	}
+	return notes
+}

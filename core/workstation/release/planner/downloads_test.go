@@ -1,0 +1,56 @@
+package planner
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// holdingsOf has a machine for each letter, which names its files. "-" has none, and a capital has an old agent.
+func holdingsOf(letters string) (machines []Holding) {
+	for _, letter := range letters {
+		files := strings.ToLower(string(letter))
+		machines = append(machines, Holding{Machine: files, Number: int64(letter), Files: strings.Trim(files, "-"), OldAgent: files != string(letter)})
+	}
+	return machines
+}
+
+func TestBasesOfPatches(t *testing.T) { // R53
+	for machines, want := range map[string]string{"": "", "-t": "", "A": "", "aab": "ab", "ab": "ba", "aabcd": "adc"} {
+		if got := strings.Join(PatchBases("t", holdingsOf(machines)), ""); got != want {
+			t.Errorf("%s: got %q, want %q", machines, got, want)
+		}
+	}
+}
+
+func TestPlanNamesWholeDownloads(t *testing.T) {
+	machines := append(holdingsOf("abcA-"), Holding{Machine: "new"})
+	notes := WholeDownloadNotes(MinPatched, []string{"a"}, machines)
+	ends := []string{"no earlier version is installed: new", "too old for patches: a", "no patch from the installed version: b,c", "files of the installed version: -"}
+	if len(notes) != len(ends) || !strings.HasPrefix(notes[2], "2 machines download the whole version (65.5 kB") {
+		t.Fatalf("got %q", notes)
+	}
+	for i, end := range ends {
+		if !strings.HasSuffix(notes[i], end) {
+			t.Errorf("got %q, want %q", notes[i], end)
+		}
+	}
+	if notes := WholeDownloadNotes(MinPatched-1, nil, machines); notes != nil {
+		t.Errorf("a small version has the notes %q", notes)
+	}
+}
+
+func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
+	for _, c := range []struct {
+		storedMiB int64
+		machines  string
+		want      bool
+	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {1, "B", false}, {0, "b", false}, {5, "b", false}} {
+		target := &depot.KeptFiles{OrderFiles: wire.OrderFiles{SHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
+		if got := WantsPatchFromNothing(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package storage
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+)
+
+// A publisher keeps the objects of the files that it has uploaded or downloaded, because they are the base of its next patch.
+// They stay sealed, and the reader verifies them. So nothing is flushed or locked, and failures are ignored.
+
+const (
+	fileCacheDir  = "release-files" // in fleet's cache directory
+	maxFileCache  = 1 << 30         // bytes
+	fileCacheLife = 90 * 24 * time.Hour
+)
+
+type fileCache struct {
+	depot.Shelf
+	dir, team string
+}
+
+// CachedFiles returns the shelf with a local copy of each object that passes. A copy can be wrong, so use Store after an error.
+func (s *Shelf) CachedFiles() depot.Shelf {
+	cache, err := s.Client.Dirs.Cache()
+	dir := filepath.Join(cache, fileCacheDir)
+	if err != nil || os.MkdirAll(dir, 0o700) != nil {
+		return s.Store
+	}
+	return fileCache{s.Store, dir, string(s.Team.Chain.Identity)}
+}
+
+func (c fileCache) path(name string) string {
+	return filepath.Join(c.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(c.team+"/"+name))))
+}
+
+func (c fileCache) Get(ctx context.Context, name string) ([]byte, error) {
+	if data, err := os.ReadFile(c.path(name)); err == nil {
+		os.Chtimes(c.path(name), time.Time{}, time.Now())
+		return data, nil
+	}
+	data, err := c.Shelf.Get(ctx, name)
+	if err == nil {
+		c.keep(name, data)
+	}
+	return data, err
+}
+
+func (c fileCache) Put(ctx context.Context, room depot.Reservation, name string, data []byte, until time.Time) error {
+	err := c.Shelf.Put(ctx, room, name, data, until)
+	if err == nil {
+		c.keep(name, data)
+	}
+	return err
+}
+
+func (c fileCache) keep(name string, data []byte) {
+	if os.WriteFile(c.path(name), data, 0o600) != nil {
+		os.Remove(c.path(name))
+	}
+	c.trim(maxFileCache)
+}
+
+// trim removes the copies that were unused for longest.
+func (c fileCache) trim(limit int64) {
+	entries, _ := os.ReadDir(c.dir)
+	var copies []fs.FileInfo
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			copies = append(copies, info)
+		}
+	}
+	slices.SortFunc(copies, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	for _, info := range copies {
+		limit -= info.Size()
+		if limit < 0 || time.Since(info.ModTime()) > fileCacheLife {
+			os.Remove(filepath.Join(c.dir, info.Name()))
+		}
+	}
+}
