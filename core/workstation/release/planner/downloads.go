@@ -43,7 +43,7 @@ func PatchBases(target string, machines []Holding) []string {
 }
 
 // WantsPatchFromNothing reports whether a second copy of the whole archive is worth its space. A patch uses Zstandard, which
-// saves about a quarter of what the archive needs with DEFLATE.
+// saves about a fifth of what the archive needs with DEFLATE.
 func WantsPatchFromNothing(target *depot.KeptFiles, bases []string, machines []Holding) bool {
 	const least = 1 << 20
 	useful := append([]string{target.SHA256}, bases...)
