@@ -42,6 +42,7 @@ func Main(args []string, std command.IO, b env.Build) int {
 // App returns the program fleet with its help, its completion and the programs on PATH.
 func App(getenv func(string) string, b env.Build) *command.App {
 	app := program(getenv, b.Version, arrange(commands(b, reach.OverLinks())))
+	nameNeighbors("", app.Commands)
 	app.Topics = append(slices.Clip(app.Topics), environmentTopic(app))
 	app.External = func() []*command.Command { return externalCommands(getenv("PATH")) }
 	itself := func() *command.App { return app }

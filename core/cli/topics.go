@@ -14,6 +14,7 @@ import (
 )
 
 var topics = []command.Topic{
+	whichTopic,
 	{Name: "exit-codes", Summary: "the meaning of exit codes", Text: `
   0  success
   1  failure

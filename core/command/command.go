@@ -67,6 +67,8 @@ type App struct {
 // Topic is a help page about a general subject, such as exit codes.
 type Topic struct {
 	Name, Summary, Text string
+	// Basic marks a topic that the short help names (see App.ShortHelp). Its summary must fit after the word "says".
+	Basic bool
 	// Index, if set, returns names, such as those that Entry knows, each with a summary. The page lists them after its text.
 	Index func() [][2]string
 	// Entry returns the page of `help TOPIC NAME`, which is printed as it is.
