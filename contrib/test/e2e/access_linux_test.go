@@ -82,11 +82,11 @@ func (w *world) endsAndKeepsWorkOfJob() {
 	}
 }
 
-// collectsEachDaysFile runs the script of docs/guides/access.md for a machine that is away for three days.
+// collectsEachDaysFile runs the script of docs/guides/scripts.md for a machine that is away for three days.
 func (w *world) collectsEachDaysFile(h *lab.Host) {
 	w.sh(h, "root", "mkdir -p /srv/data; cd /srv/data; for day in 1 2 3 4; do echo day $day >$day.csv; done; ln -s /etc/passwd out; chmod -R a+rX .")
 	pull := w.newJob("pull", "--allow-fetch", "/srv/data", "--allow-fetch", "/home")
-	pull.typesSection(readMatching(w.t, "../../../docs/guides/access.md"), "Collect each day's file")
+	pull.typesSection(readMatching(w.t, "../../../docs/guides/scripts.md"), "Collect each day's file")
 	w.must("fleet", "stop", "moor")
 	pull.collects("1 2 3")
 	w.must("fleet", "start", "moor")

@@ -120,18 +120,18 @@ func (w *world) followsOutput(h *lab.Host) {
 	}
 }
 
-// backsUpLaptop runs the commands of the example in docs/guides/scripts.md, which makes a backup of a machine
+// backsUpLaptop runs the commands of the example in docs/reference/scripting.md, which makes a backup of a machine
 // named laptop.
 func (w *world) backsUpLaptop(h *lab.Host) {
 	w.t.Helper()
-	page, err := os.ReadFile("../../../docs/guides/scripts.md")
+	page, err := os.ReadFile("../../../docs/reference/scripting.md")
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	if err := os.MkdirAll(w.dir+"/home/.ssh", 0o700); err != nil {
 		w.t.Fatal(err)
 	}
-	w.typesSection(string(page), "Back up a laptop every night")
+	w.typesSection(string(page), "A job without a team")
 	w.must("fleet", "run", "laptop", "--detach", "--id", "after-backup", "--", "true") // runs after the backup
 	w.must("fleet", "order", "wait", "after-backup")
 	if files := w.sh(h, "dana", "tar -tzf backups/*.tar.gz"); !strings.Contains(files, "./nights\n") || strings.Contains(files, "./backups") {
