@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,6 +38,8 @@ const (
 	outputAfterExit = time.Second
 	// scriptPause is longer than the gaps within an upload, which must not be cut off.
 	scriptPause = 10 * time.Second
+	// longestScript limits how long input without a pause counts as the same work.
+	longestScript = 15 * time.Minute
 	// mintWithin is short, because the client runs `agentd login` after a failure.
 	mintWithin = 2 * time.Second
 	// exitGatewayFailed differs from the exit code of a program that has no gateway, which is 1.
@@ -53,6 +56,8 @@ func GatewayMain(in io.ReadCloser, out, stderr io.Writer, runtime, sudoPath stri
 		fmt.Fprintf(stderr, "cannot start the gateway: %s\n", err)
 		return exitGatewayFailed
 	}
+	// sudo starts as a background job, which ignores SIGINT. With a handler here, scripts get the default again.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	env := append(os.Environ(), "PATH="+safePath(sudoPath, os.Getenv("PATH")))
 	var working atomic.Int32
 	s := &server{
@@ -165,14 +170,18 @@ func (s *server) serveSession(request ssh.NewChannel, env []string) {
 // scriptChannel is the channel of a shell. Clients keep their shell between scripts, so input after a pause is new work.
 type scriptChannel struct {
 	ssh.Channel
-	server    *server
-	lastInput time.Time
+	server              *server
+	lastInput, admitted time.Time
 }
 
 func (c *scriptChannel) Read(p []byte) (int, error) {
 	n, err := c.Channel.Read(p)
-	if n > 0 && time.Since(c.lastInput) > scriptPause && !c.server.admits() {
-		return 0, errSudoEnded
+	mayBeNew := time.Since(c.lastInput) > scriptPause || time.Since(c.admitted) > longestScript
+	if n > 0 && mayBeNew {
+		if !c.server.admits() {
+			return 0, errSudoEnded
+		}
+		c.admitted = time.Now()
 	}
 	c.lastInput = time.Now()
 	return n, err

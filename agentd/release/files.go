@@ -117,12 +117,8 @@ func (f Files) freeBytes() int64 {
 	return int64(disk.Bavail) * int64(disk.Bsize)
 }
 
-// neededBeside returns the free space that makes the base of the next patch worth keeping: room for the patch's result, and
-// for its files.
-func neededBeside(size int64) int64 { return min(fullDisk+2*size, LowDisk) }
-
-// HasRoom reports whether the disk can keep a further archive of this size.
-func (f Files) HasRoom(size int64) bool { return f.freeBytes()-size >= neededBeside(size) }
+// HasRoom reports whether the disk can keep a further archive of this size, beside its unpacked files.
+func (f Files) HasRoom(size int64) bool { return f.freeBytes()-2*size >= fullDisk }
 
 // MakeRoom drops the archives that the disk cannot keep once this many bytes are written, and those beyond their limit.
 func (f Files) MakeRoom(size int64) { f.drop(f.freeBytes()-size, maxKeptBytes) }
@@ -160,7 +156,7 @@ func (f Files) inDropOrder() []keptArchive {
 			if err != nil || !info.Mode().IsRegular() {
 				continue
 			}
-			a := keptArchive{filepath.Join(dir, e.Name()), info.Size(), neededBeside(info.Size())}
+			a := keptArchive{filepath.Join(dir, e.Name()), info.Size(), fullDisk}
 			if e.Name() == f.linked(release.Name(), linkPrevious) {
 				a.needsFree = LowDisk
 				previous = append(previous, a)

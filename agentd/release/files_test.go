@@ -63,7 +63,7 @@ func TestPreviousFilesAreDroppedFirst(t *testing.T) {
 	for _, c := range []struct {
 		free, limit int64
 		want        string
-	}{{LowDisk, 2, "ab"}, {LowDisk - 1, 2, "b"}, {LowDisk + 5, 1, "b"}, {fullDisk + 1, 2, "b"}, {fullDisk, 2, ""}} {
+	}{{LowDisk, 2, "ab"}, {LowDisk - 1, 2, "b"}, {LowDisk + 5, 1, "b"}, {fullDisk - 1, 2, "b"}, {fullDisk - 2, 2, ""}} {
 		f := filesAfter(t, "a b")
 		f.drop(c.free, c.limit)
 		if got := keptLetters(f); got != c.want {

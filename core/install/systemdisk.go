@@ -27,7 +27,7 @@ func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) 
 	return err
 }
 
-const execMount = `d=/var/lib/fleet-agent; mkdir -p $d && echo "$d $d none bind,exec,nosuid 0 0" >>/etc/fstab && mount $d`
+const execMount = `d=/var/lib/fleet-agent; mkdir -p $d && { grep -q "^$d " /etc/fstab || echo "$d $d none bind,exec,nosuid,nofail 0 0" >>/etc/fstab; } && mount $d`
 
 const ownAccountHint = "use --scope user, without --sudo, for an agent in your own account"
 

@@ -55,7 +55,7 @@ const writableScript = `d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then
 // end counts as a failed login for pam_faillock, and sudo -n mails root an alarm. The host does the killing, because
 // not every SSH server delivers signals. IFS ends the prompt's line. Only sudo keeps the input and the output, because the
 // person's other processes could open them through /proc. The command follows the rules of the constant "command".
-const sudoCommand = `sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1 4<&0 </dev/null >&2; "$@" <&4 2>&1 >&3 3>&- 4<&- | ` +
+const sudoCommand = `exec sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1 4<&0 </dev/null >&2; "$@" <&4 2>&1 >&3 3>&- 4<&- | ` +
 	`{ exec 3>&- 4<&-; read -r pid; while IFS= read -r l || [ -n "$l" ]; do ` +
 	`case $l in *"$m"*) n=$((n-1)); [ $n = 0 ] && kill -9 "$pid";; esac; printf "%%s\n" "$l"; done; } & exec 3>&- 4<&-; wait' sh %d %s ` +
 	`env LC_ALL=C sh -c 'echo $$ >&2; exec sudo -S -p "$0$IFS" -H -u root -- "$@"' %[2]s /bin/`

@@ -95,19 +95,18 @@ func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prep
 	if planner.WantsPatchFromNothing(work.Files, bases, ready.downloads.machines) {
 		bases = append(bases, "")
 	}
-	for i, base := range slices.Backward(bases) {
+	for i, base := range bases {
 		if slices.ContainsFunc(patches, func(p *depot.KeptPatch) bool { return p.Base == base }) {
 			continue
 		}
 		switch made, err := maker.store(ctx, i, base); {
-		case err == nil && base == "": // it fits every machine, so it must be the last choice
-			patches = append(patches, made)
 		case err == nil:
-			patches = slices.Insert(patches, 0, made)
+			patches = append(patches, made)
 		case base != "" && ctx.Err() == nil:
 			s.noteNoPatch(ready, base, err)
 		}
 	}
+	planner.SortPatches(patches, bases)
 	if len(patches) > 0 {
 		work.Patch, work.MorePatches = patches[0], patches[1:]
 	}

@@ -64,6 +64,11 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 			return err
 		}
 	}
+	for _, other := range k.passwords {
+		if other.failure != nil && bytes.Equal(other.untried, p.untried) && k.accepted(p.untried) == nil {
+			return other.failure // an outdated password from askpass must not fail once for each group
+		}
+	}
 	err = r.try(p.untried)
 	if isWrong(err) {
 		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent, because %s has refused it", r.Host.Login)

@@ -107,7 +107,7 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 		"a third password":        {{"abbc", "abbc", 4, "0111", 0}, {"abbc", "abbc", 3, "0000", 0}},
 		"a typing error":          {{"aba", "axa", 2, "020", 1}, {"aba", "aba", 2, "000", 0}},
 		"askpass with one answer": {{"ab", "aa", 2, "01", 1}},
-		"the first refuses":       {{"baa", "aaa", 1, "100", 3}, {"baa", "aaa", 2, "100", 1}, {"baa", "baa", 2, "000", 0}},
+		"the first refuses":       {{"baa", "aaa", 1, "100", 3}, {"baa", "aaa", 2, "100", 3}, {"baa", "baa", 2, "000", 0}},
 		"the first is mistyped":   {{"aa", "xa", 1, "10", 2}, {"aa", "aa", 2, "00", 0}, {"aa", "aa", 1, "00", 0}},
 		"equal again":             {{"ab", "ab", 2, "01", 0}, {"cc", "cc", 2, "00", 0}, {"cc", "cc", 1, "00", 0}},
 	} {

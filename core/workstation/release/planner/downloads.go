@@ -42,6 +42,21 @@ func PatchBases(target string, machines []Holding) []string {
 	return bases[:min(len(bases), maxBases)]
 }
 
+// SortPatches begins with the patch for the first of the bases, because the agent of 4327fdef knows only one. The patch from
+// nothing fits every machine, so it is the last choice.
+func SortPatches(patches []*depot.KeptPatch, bases []string) {
+	rank := func(p *depot.KeptPatch) int {
+		switch {
+		case p.Base == "":
+			return 2
+		case slices.Index(bases, p.Base) == 0:
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(patches, func(a, b *depot.KeptPatch) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
 // WantsPatchFromNothing reports whether a second copy of the whole archive is worth its space. A patch uses Zstandard, which
 // saves about a fifth of what the archive needs with DEFLATE.
 func WantsPatchFromNothing(target *depot.KeptFiles, bases []string, machines []Holding) bool {

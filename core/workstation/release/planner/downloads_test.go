@@ -54,3 +54,11 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestPatchOfMajorityComesFirst(t *testing.T) {
+	patches := []*depot.KeptPatch{{Base: "inherited"}, {}, {Base: "b"}, {Base: "a"}}
+	SortPatches(patches, []string{"a", "b"})
+	if patches[0].Base != "a" || patches[3].Base != "" {
+		t.Errorf("the first base is %q, and the last %q", patches[0].Base, patches[3].Base)
+	}
+}
