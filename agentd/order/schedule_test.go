@@ -152,7 +152,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 			case 2:
 				if len(p.orders) > 0 {
 					o := p.orders[w.rng.IntN(len(p.orders))]
-					if _, err := o.Cancel(person, w.chance(30), w.now); err == nil {
+					if _, err := o.Cancel(person, "", w.chance(30), w.now); err == nil {
 						w.note("cancel %s", o.ID)
 					}
 				}

@@ -57,6 +57,9 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
 	}
 	f.Releases = []planner.Summary{
+		{Name: "tide", Outdated: names, Unsent: []planner.Unsent{{Version: "v3"}, {Version: "v1", Args: []string{"release", "back", "tide"}}},
+			Halts:    []planner.Halt{{Version: "v2", Waiting: names, CanSync: true, Back: &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}}}},
+			Machines: []planner.MachineSummary{{Name: "a", ForeignEntry: "site=moor"}, {Name: "b", ForeignEntry: "site=moor", Remedy: planner.RemedySync}}},
 		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: history.CodeHeld}},
 		{Name: "open", Problem: &wire.ErrorDetail{Code: history.CodeUndecided},
 			ProblemSteps: []remedy.Step{remedy.Remove("if it is not good", "order", "cancel", "dana:v2").Destroying("its orders")}},

@@ -258,7 +258,7 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 		e := &queue[i]
 		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
 			isEarlier := other.Terms.Release.Name != e.Terms.Release.Name && other.Terms.ReleaseSince < e.Terms.ReleaseSince
-			return isEarlier && canSwap(other, e)
+			return isEarlier && canSwap(other, e) && (e.HeedsHealth() || other.beforeItsTime(now))
 		})
 	}
 }

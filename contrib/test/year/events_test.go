@@ -90,6 +90,8 @@ func (w *world) playYear(hands int) {
 	w.settle()
 	w.play(restrictions[w.seed%len(restrictions)])
 	w.settle()
+	w.play(outages[w.seed%len(outages)])
+	w.settle()
 	w.formerPeopleTry()
 }
 

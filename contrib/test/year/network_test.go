@@ -59,6 +59,7 @@ type uplink struct {
 	// duringUpload, unless it is nil, runs once when the process has sent half of largeUpload.
 	duringUpload func()
 	sentBytes    atomic.Int64
+	outage       *outage // or nil
 
 	mu     sync.Mutex
 	writes int
@@ -72,8 +73,8 @@ func (u *uplink) dial(_ context.Context, _, address string) (net.Conn, error) {
 	l := u.network.listeners[address]
 	u.network.mu.Unlock()
 	up, down := newStream(), newStream()
-	client := &conn{in: down, out: up, uplink: u}
-	if l == nil || !u.add(client) {
+	client := &conn{in: down, out: up, uplink: u, address: address}
+	if l == nil || u.outage.affects(address) || !u.add(client) {
 		return nil, refused
 	}
 	select {
@@ -157,6 +158,7 @@ type conn struct {
 	in, out  *stream
 	uplink   *uplink
 	atServer bool
+	address  string // of the server; only at the client
 }
 
 func (c *conn) Read(p []byte) (int, error) {
@@ -179,6 +181,9 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) Write(p []byte) (n int, err error) {
 	if !c.atServer {
 		c.uplink.countSent(int64(len(p)))
+	}
+	if c.uplink.outage.countWrite(c.address) {
+		c.Close()
 	}
 	if !c.uplink.carries(c.atServer) {
 		return len(p), nil

@@ -138,3 +138,37 @@ func TestJobPatchesOnlyItsOwnFiles(t *testing.T) { // R53
 		}
 	})
 }
+
+func TestReplacementGetsFrozenVersion(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		m, kept := w.machines[0], w.latest(logger)
+		w.exits(0, dana, "fleet label "+m.name+" fleet.freeze=all", "ignores fleet.freeze")
+		w.publish(dana, logger, allLoggers, "")
+		w.exits(0, dana, w.publication(dana, w.draft(tide, allLoggers)), m.name+": frozen at no version")
+		w.flash(m)
+		w.followHints(dana)
+		w.requireKept(m, kept)
+		if has := m.program(tide).version; has != "" {
+			w.failf("the frozen machine has tide=%s", has)
+		}
+		w.unlabel(m, "fleet.freeze")
+		w.rest()
+	})
+}
+
+func TestRollbackCanLeaveWindowAfterwards(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, _ *person) {
+		m, first := w.machines[0], w.latest(logger)
+		w.publish(dana, logger, allLoggers, "")
+		w.label(m, laterWindow())
+		w.exits(0, dana, "fleet release back logger --detach", "add --window any")
+		w.rest()
+		const hurry = "fleet release back logger --window any"
+		w.saysNo = true
+		w.exits(fault.Refused, dana, hurry, "--window overrides fleet.window of "+m.name)
+		w.saysNo = false
+		w.exits(0, dana, hurry)
+		w.exits(fault.Refused, dana, hurry, "already back")
+		w.returnTo(first, allLoggers)
+	})
+}

@@ -94,7 +94,7 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	std := command.IO{Stdin: screen, Stdout: io.MultiWriter(screen, stdout), Stderr: screen,
 		Getenv: func(name string) string { return variables[name] },
 		Notify: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
-	link := &uplink{network: w.network, limit: killAt, stalled: make(chan struct{}), duringUpload: w.duringUpload}
+	link := &uplink{network: w.network, limit: killAt, stalled: make(chan struct{}), duringUpload: w.duringUpload, outage: w.outage}
 	w.duringUpload = nil
 	ctx, cancel := context.WithCancel(dialer.With(context.Background(), link.dial))
 	var running sync.WaitGroup
@@ -134,7 +134,7 @@ func (w *world) enter(p *person, line string, killAt int) result {
 	fmt.Fprintf(&w.story, "%s$ %s\n", p.name, line)
 	var r result
 	isYear := w.hands > 0
-	runsToEnd := killAt == 0 && !w.saysNo
+	runsToEnd := killAt == 0 && !w.saysNo && w.outage == nil
 	if isYear && runsToEnd && plannedCommand.MatchString(line) {
 		r = w.executeAfterDryRun(p, line)
 	} else {

@@ -42,6 +42,8 @@ type world struct {
 	duringUpload func()         // for the uplink of the next command
 	killNext     bool           // see change
 	saysNo       bool           // see declines
+
+	outage *outage // hits the commands while it is set
 }
 
 func newWorld(t *testing.T, seed int, dir string) *world {

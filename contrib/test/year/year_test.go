@@ -88,7 +88,7 @@ func TestFullYears(t *testing.T) {
 }
 
 func requireAllKinds(t *testing.T, counts map[string]int) {
-	for _, e := range slices.Concat(events, slips, restrictions) {
+	for _, e := range slices.Concat(events, slips, restrictions, outages) {
 		if counts["event: "+e.name] == 0 {
 			t.Errorf("no year had the event %q", e.name)
 		}

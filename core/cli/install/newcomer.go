@@ -11,6 +11,7 @@ import (
 	teamcli "fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
@@ -121,7 +122,25 @@ func inheritedLabels(p *operator.Plane, old wire.Machine, name string, notef fun
 	delete(labels, labelSerial)
 	delete(labels, naming.UnconfirmedLabel)
 	delete(labels, naming.ReplacedLabel)
+	inheritFrozenVersions(labels, old, notef)
 	return labels, nil
+}
+
+// inheritFrozenVersions shows the person what the old machine has reported, because nobody has signed that. It can only choose
+// among the good versions that select the new machine.
+func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef func(string, ...any)) {
+	standing.NoteFrozenVersions(labels, old.Releases)
+	versions := map[string]string{}
+	for key, version := range labels {
+		if release, found := strings.CutPrefix(key, standing.FrozenAtPrefix); found {
+			versions[release] = version
+		}
+	}
+	if len(versions) > 0 {
+		notef("the new %s stays frozen at what the old one has reported: %s", old.Name, view.Pairs(versions))
+	} else if labels[standing.FreezeLabel] != "" {
+		notef("warning: the old %s has reported no frozen version, so the new one gets the latest versions", old.Name)
+	}
 }
 
 // takePlace calls admit, which returns the new ID. It renames the old machine first, because the person may not be allowed
@@ -141,7 +160,7 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 	id, err := admit()
 	if err == nil {
 		n.retireOld(ctx, plane)
-		plane.Call.Notef("the old %s is now named %s; to delete it, run: fleet delete %s", n.name, aside, n.old)
+		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.old)
 		n.noteLimitedKeys(plane)
 	} else if _, undoErr := ask.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)

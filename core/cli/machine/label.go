@@ -65,10 +65,7 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 		return err
 	}
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
-	catchUp.Relabel = &req
-	if catchUp.EarlierLabels, err = plane.Entries().SignedLabels(); err != nil {
-		return err
-	}
+	catchUp.Labels = &req
 	catchUp.DryRun = selection.DryRun
 	defer l.noteWaiting(ctx, c, machines)
 	if selection.DryRun {

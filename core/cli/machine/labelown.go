@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -32,10 +33,24 @@ func checkOwnLabels(c *command.Call, plane *operator.Plane, req wire.LabelReques
 			if err := plane.Team().Mode().RequireUpgraded("the label " + key); err != nil {
 				return err
 			}
+			noteFirstUse(c, plane, key)
 		}
 		naming.WarnOfUnknownLabel(key, c.Notef)
 	}
 	return nil
+}
+
+// noteFirstUse warns of older command lines, unless a machine of the team has the label already.
+func noteFirstUse(c *command.Call, plane *operator.Plane, key string) {
+	entries, _ := plane.Entries().All() // after a failure, the note only appears once more
+	if slices.ContainsFunc(entries, func(e operator.TeamEntry) bool { return e.Labels[key] != "" }) {
+		return
+	}
+	mistake := "ignores " + key
+	if key == standing.FreezeLabel {
+		mistake += ", and can remove a frozen version from the depot"
+	}
+	c.Notef("fleet: %s", planner.OlderProgramsNote(mistake))
 }
 
 // noteWaiting lists the waiting orders to which a new window or freeze does not apply.

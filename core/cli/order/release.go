@@ -32,6 +32,7 @@ type releaseOptions struct {
 	text            string
 	set             bool
 	only, acceptGap bool
+	yes             bool
 }
 
 func (o *releaseOptions) flags() command.Flags {
@@ -39,6 +40,7 @@ func (o *releaseOptions) flags() command.Flags {
 		command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set),
 		command.Bool(&o.only, "only", "take all other machines out of the release"),
 		command.Bool(&o.acceptGap, "accept-gap", "publish although the depot has lost a version of the release"),
+		releasing.YesFlag(&o.yes),
 	}
 }
 
@@ -100,7 +102,7 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 	if selection.DryRun {
 		return endDryRun(ctx, c, selection, plan)
 	}
-	sent, err := plan.Apply(ctx)
+	sent, err := releasing.Apply(ctx, c, plan, opts.release.yes)
 	if err != nil {
 		return err
 	}
@@ -152,7 +154,12 @@ func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client,
 	if err != nil {
 		return err
 	}
-	sent, err := book.Retry(ctx, named, planner.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
+	plan, err := book.PlanRetry(ctx, named, planner.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
+	if err != nil {
+		return err
+	}
+	releasing.Show(c, plan)
+	sent, err := releasing.Apply(ctx, c, plan, opts.yes)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -27,6 +28,7 @@ type retryOptions struct {
 	window    orderspec.Window
 	signKey   string
 	wait      bool
+	yes       bool
 }
 
 func retryCommand(via reach.Reach) *command.Command {
@@ -66,6 +68,7 @@ has the same exit codes.`,
 			ordering.WindowFlags(&opts.window).For("the start"),
 			command.Flags{
 				keyring.Flag(&opts.signKey),
+				releasing.YesFlag(&opts.yes),
 				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),
 			},
 		),

@@ -45,6 +45,8 @@ an undecided version, and over a lost version only after a member has accepted t
 that keep a lost version leave it only if you select them. From a held version, fleet returns to
 the last one that is not held.
 
+While machines wait for a rollback, the same command with --window only changes their window.
+
 fleet follows the orders as fleet run does, and has the same output and exit codes.`,
 		Min:        1,
 		Max:        -1,
@@ -82,11 +84,19 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err != nil {
 		return err
 	}
+	o.client.Batches.DryRun = opts.dryRun
+	if pending := planner.PendingRollback(r, typed, opts.to); pending != nil && opts.window.DailySet {
+		plan, err := o.book.PlanNewWindow(ctx, r, pending, opts.window)
+		if err != nil {
+			return err
+		}
+		what := fmt.Sprintf("the window of the rollback to %s", plan.Version)
+		return opts.carryOut(ctx, c, o, plan, headline{plan.Version, "would change " + what, "changing " + what})
+	}
 	rollback, err := opts.choose(r, typed)
 	if err != nil {
 		return err
 	}
-	o.client.Batches.DryRun = opts.dryRun
 	plan, err := o.book.PlanBack(ctx, r, rollback, opts.window)
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ type planOptions struct {
 func (opts *planOptions) planFlags() command.Flags {
 	return command.Flags{
 		command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
-		command.Bool(&opts.yes, "yes", "do not ask at a terminal"),
+		releasing.YesFlag(&opts.yes),
 		command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
 		fanout.GroupFlag(&opts.Group),
 	}

@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -83,7 +82,7 @@ func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Relea
 		return nil
 	}
 	o.client.Batches.DryRun = opts.dryRun
-	plan, err := o.book.PlanPromote(ctx, r, promotion, release.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
+	plan, err := o.book.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,7 @@ type syncOptions struct {
 	each    string
 	eachSet bool
 	dryRun  bool
+	yes     bool
 	signKey string
 }
 
@@ -74,6 +75,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			command.Strings(&opts.again, "again", "install the version once more on these `MACHINES`: names, or a selector such as site=moor"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
 			windowFlag(&opts.Window),
+			releasing.YesFlag(&opts.yes),
 			ordering.WithEachFlag(&opts.WithEach),
 			keyring.Flag(&opts.signKey),
 		),
@@ -132,6 +134,7 @@ func runSync(ctx context.Context, c *command.Call, client *ordering.Client, opts
 		releasing.ShowSync(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}
+	opts.Confirm = func(doubts []string) error { return releasing.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
 	steps, err := book.Sync(ctx, opts.Sync)
 	if err != nil && len(steps) == 0 {
 		return err

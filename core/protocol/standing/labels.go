@@ -2,6 +2,7 @@ package standing
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -32,6 +33,12 @@ func Window(labels map[string]string) (wire.DailyWindow, error) {
 	return window, nil
 }
 
+// OverridesWindow reports whether the labels have WindowLabel, and an order has another window or none.
+func OverridesWindow(labels map[string]string, window wire.DailyWindow) bool {
+	own, err := Window(labels)
+	return err != nil || (!own.IsZero() && own != window)
+}
+
 // FrozenReleases returns the names in FreezeLabel.
 func FrozenReleases(labels map[string]string) []string {
 	if value, has := labels[FreezeLabel]; has {
@@ -55,4 +62,29 @@ func CheckLabels(labels map[string]string) error {
 	}
 	_, err := Window(labels)
 	return err
+}
+
+// FrozenAtPrefix and the name of a release form the key of a label. It has the version for a frozen machine that has none yet.
+const FrozenAtPrefix = "fleet.frozen."
+
+// VersionLabel returns the value that stands for a version in such a label.
+func VersionLabel(version string) string {
+	const longest = 63
+	if strings.Count(version, ".") >= 3 { // the plane refuses a label that looks like an IP address
+		version = strings.ReplaceAll(version, ".", "_")
+	}
+	return strings.ReplaceAll(version[:min(len(version), longest)], "+", "_")
+}
+
+// NoteFrozenVersions changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
+func NoteFrozenVersions(labels map[string]string, old []wire.MachineRelease) {
+	for _, has := range old {
+		if has.Check() == nil {
+			labels[FrozenAtPrefix+has.Name] = VersionLabel(has.Version)
+		}
+	}
+	maps.DeleteFunc(labels, func(key, _ string) bool {
+		release, found := strings.CutPrefix(key, FrozenAtPrefix)
+		return found && !Freezes(labels, release)
+	})
 }

@@ -30,14 +30,14 @@ type Machine struct {
 	State string
 	Order *wire.OrderRecord // the one that is on its way or has failed, or nil
 	Lacks bool              // it needs the last good version
-	Renew bool              // its order for the version that is being tried has expired
+	Renew bool              // its order for the version that is being tried has expired or is outdated
 }
 
 // Of judges a machine by the version that it has, and by its wire.ReleaseMachine.Orders.
 func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine {
 	target := *cmp.Or(r.Good, &r.Latest)
 	forTarget, forLatest := OrderFor(orders, target), OrderFor(orders, r.Latest)
-	m := Machine{State: Behind, Renew: r.Trying && has.Number < r.Latest.Number && HasExpired(forLatest)}
+	m := Machine{State: Behind, Renew: r.Trying && has.Number < r.Latest.Number && (HasExpired(forLatest) || IsOutdated(forLatest))}
 	switch {
 	case has.Number == r.Latest.Number && r.Trying:
 		m.State = Current
@@ -104,6 +104,9 @@ func HasFailed(o *wire.OrderRecord) bool {
 func HasExpired(o *wire.OrderRecord) bool {
 	return o != nil && (o.State == wire.OrderExpired || o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderEntryOlder))
 }
+
+// IsOutdated reports whether fleet has cancelled the order because it no longer applied. o may be nil.
+func IsOutdated(o *wire.OrderRecord) bool { return o != nil && o.Code == wire.OrderOutdated }
 
 // leftChanged reports whether a failed order has begun, and has not been undone.
 func leftChanged(o *wire.OrderRecord) bool {

@@ -109,7 +109,7 @@ var OwnLabels = []string{standing.FreezeLabel, IntervalLabel, SilenceLabel, stan
 
 // WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
 func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
-	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) {
+	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) && !strings.HasPrefix(key, standing.FrozenAtPrefix) {
 		notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(OwnLabels, ", "))
 	}
 }

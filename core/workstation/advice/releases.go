@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -30,7 +30,7 @@ func (f *Facts) release(r planner.Summary) []Item {
 	if r.Problem != nil {
 		return []Item{f.stoppedRelease(r)}
 	}
-	return slices.Concat(f.offVersion(r), f.untried(r), f.emptyUntilWindow(r))
+	return slices.Concat(f.foreignEntries(r), f.offVersion(r), f.unfinished(r), f.halted(r), f.untried(r), f.emptyUntilWindow(r))
 }
 
 // ForRelease returns the items of one release, with the same steps as the overview gives this caller.
@@ -56,6 +56,71 @@ func (f *Facts) untried(r planner.Summary) (items []Item) {
 			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").By(f.Caller.member()))
 		}
 		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").By(f.Caller.member()))
+		items = append(items, it)
+	}
+	return items
+}
+
+// foreignEntries returns the items for the machines that still have the secret of a label that they have lost.
+func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
+	var withEntry, without []string
+	for _, m := range r.Machines {
+		switch {
+		case m.ForeignEntry == "":
+		case m.Remedy == planner.RemedySync && m.Obstacle == nil:
+			withEntry = append(withEntry, m.Name)
+		default:
+			without = append(without, m.Name)
+		}
+	}
+	what := "with a former label's entry of " + r.Name
+	show := remedy.Look("", "release", "ls", r.Name)
+	if without != nil {
+		items = append(items, about("release_foreign_entry", what, without, show,
+			remedy.Fix("they need files for their present labels; run fleet release sync "+r.Name+" with --each and the directory that has them").By(f.Caller.member())))
+	}
+	if withEntry != nil {
+		items = append(items, about("release_foreign_entry", what, withEntry, show, remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))
+	}
+	return items
+}
+
+// unfinished returns the items for what an interrupted command has left undone.
+func (f *Facts) unfinished(r planner.Summary) (items []Item) {
+	who := f.Caller.member()
+	if r.Outdated != nil {
+		items = append(items, about("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.Outdated,
+			remedy.Fix("", "release", "sync", r.Name).By(who)))
+	}
+	for _, v := range r.Unsent {
+		mark := r.Name + "=" + v.Version
+		step := remedy.Fix("to prove " + mark + ", publish it again with the same fleet run")
+		if v.Args != nil {
+			step = remedy.Fix("to repeat the command", v.Args...)
+		}
+		items = append(items, item("release_behind", "no machine has an order for "+mark, step.By(who)))
+	}
+	return items
+}
+
+// halted returns an item for each version whose orders wait because it is unhealthy everywhere.
+func (f *Facts) halted(r planner.Summary) (items []Item) {
+	who := f.Caller.member()
+	for _, halt := range r.Halts {
+		it := about("release_unhealthy", "held back from "+r.Name+"="+halt.Version, halt.Waiting,
+			remedy.Look("its check fails on each machine that has it; the orders start when it passes on one", "release", "ls", r.Name))
+		if halt.Back != nil {
+			it.Steps = append(it.Steps, halt.Back.Step("if the version is the cause,").By(who))
+		}
+		again := []string{"release", "sync", r.Name}
+		for _, names := range nameset.Fold(halt.Waiting) {
+			again = append(again, "--again", names)
+		}
+		onward := remedy.Fix("to install it all the same", again...)
+		if !halt.CanSync {
+			onward = remedy.Fix("to go on, make the check pass on one machine")
+		}
+		it.Steps = append(it.Steps, onward.By(who), remedy.Fix("or publish a new version of "+r.Name).By(who))
 		items = append(items, it)
 	}
 	return items
@@ -102,9 +167,10 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	for _, m := range r.Machines {
 		switch {
 		case m.State == standing.Unhealthy && m.Remedy != planner.RemedyEach: // the plane reports a failing check
+		case m.ForeignEntry != "" && m.Remedy == planner.RemedySync && m.Obstacle == nil: // foreignEntries has the same step
 		case m.Obstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
-		case m.Obstacle.Code != release.CodeUnjoined: // the plane reports a machine that has never checked
+		case m.Obstacle.Code != planner.CodeUnjoined: // the plane reports a machine that has never checked
 			hindered = append(hindered, m)
 		}
 	}

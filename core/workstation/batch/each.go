@@ -89,7 +89,7 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if !d.has(machine) {
-		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), orderspec.NearMiss(machine, d.names()))
+		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), orderspec.NearMiss(machine, d.Names()))
 	}
 	var archive boundedBuffer
 	packer := parcel.NewPacker(&archive)

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
@@ -30,32 +29,10 @@ func TestEntriesDifferOnlyInContentAndExecutableBit(t *testing.T) {
 		mode    os.FileMode
 		same    bool
 	}{{"one", 0o664, true}, {"one", 0o700, false}, {"two", 0o600, false}} {
-		if SameEntry(entryWith(t, "one", 0o600), entryWith(t, c.content, c.mode)) != c.same {
+		if orderspec.SameEntry(entryWith(t, "one", 0o600), entryWith(t, c.content, c.mode)) != c.same {
 			t.Errorf("%+v: got the opposite", c)
 		}
 	}
-}
-
-func TestNearMissIsNamed(t *testing.T) {
-	for name, want := range map[string]bool{"K-1": true, "k-1.txt": true, "k_1": true, "k-10": false} {
-		if got := orderspec.NearMiss("k-1", []string{"other", name}); strings.Contains(got, name) != want {
-			t.Errorf("%s: got %q", name, got)
-		}
-	}
-}
-
-func FuzzEntryFiles(f *testing.F) {
-	f.Add(entryWith(f, "one", 0o600))
-	f.Fuzz(func(t *testing.T, archive []byte) {
-		files, _ := entryFiles(archive)
-		size := 0
-		for _, file := range files {
-			size += len(file.content)
-		}
-		if size > wire.MaxOrderEach {
-			t.Errorf("the entry takes %d bytes", size)
-		}
-	})
 }
 
 // caseBlind is a disk that ignores case. Its files have names in lower case.

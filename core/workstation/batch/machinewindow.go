@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// An order has the window of its work, or else the window in its machine's signed label. If that window cannot be read,
+// An order has the window of its command, or else the window in its machine's signed label. If that window cannot be read,
 // understood or reached, the machine gets an error and no order.
 
 // CodeWindowUnusable is the code of the error for a window that is not valid, or opens too late.
@@ -77,27 +77,35 @@ func (c *Client) labelsOf(machine string) (map[string]string, error) {
 	return entry.Labels, err
 }
 
-// followsLabel reports whether a machine's order gets the window in standing.WindowLabel.
-func (j *Job) followsLabel(machine string) bool {
+// hasLabelWindow reports whether standing.WindowLabel applies to a machine's order, unless the command has --window.
+func (j *Job) hasLabelWindow(machine string) bool {
 	w := &j.Work
-	switch {
-	case j.WindowChosen, !w.Window.IsZero(), w.Repair:
-		return false
-	case w.Release != nil:
+	if w.Release != nil {
 		return j.Updates[machine]
 	}
-	return w.Phases != nil && w.Phases.Reboot
+	return w.Phases != nil && w.Phases.Reboot && !w.Repair
+}
+
+// followsLabel reports whether a machine's order gets the window of that label. The label outranks the window of a
+// version, whose publisher may never have seen the label.
+func (j *Job) followsLabel(machine string) bool {
+	keepsOwnWindow := j.Work.Release == nil && !j.Work.Window.IsZero()
+	return j.hasLabelWindow(machine) && !j.WindowChosen && !keepsOwnWindow
 }
 
 // readWindowLabels gives each addressee the window of its label.
 func (p *Plan) readWindowLabels() error {
 	for _, a := range p.Addressees {
-		if a.LeftOut != nil || !a.job.followsLabel(a.ID) {
+		if a.LeftOut != nil || !a.job.hasLabelWindow(a.ID) {
 			continue
 		}
 		labels, err := p.by.labelsOf(a.ID)
 		if err != nil {
 			return err
+		}
+		if !a.job.followsLabel(a.ID) {
+			a.overridesLabel = standing.OverridesWindow(labels, a.job.Work.Window)
+			continue
 		}
 		if a.labelWindow, err = standing.Window(labels); err != nil {
 			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order, because the machine has an invalid %s", err).
@@ -110,7 +118,7 @@ func (p *Plan) readWindowLabels() error {
 // work returns the work of the addressee's job, with the window of this machine.
 func (a *Addressee) work() orderspec.Work {
 	work := a.job.Work
-	work.Window = cmp.Or(work.Window, a.labelWindow)
+	work.Window = cmp.Or(a.labelWindow, work.Window)
 	return work
 }
 
@@ -148,14 +156,21 @@ func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) erro
 		WithSteps(remedy.Fix(advice), remedy.Fix("or start at once with --window any"))
 }
 
-// noteLabelWindows names the machines whose reboots follow their labels. A release says that in its plan.
+// noteLabelWindows names the machines whose reboots follow or override their labels. A release says that in its plan.
 func (p *Plan) noteLabelWindows() {
+	var overridden []string
 	names := map[string][]string{}
 	for _, a := range withoutError(p.Addressees) {
+		if a.overridesLabel && a.job.Work.Release == nil {
+			overridden = append(overridden, a.Label())
+		}
 		if !a.labelWindow.IsZero() && a.job.Work.Release == nil {
 			words := a.Window().Describe(a.job.Work.NotBefore)
 			names[words] = append(names[words], a.Label())
 		}
+	}
+	if len(overridden) > 0 {
+		p.by.Progress.Notef("fleet: warning: --window overrides %s of %s", standing.WindowLabel, view.Names(overridden))
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
 		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", view.Names(names[words]), standing.WindowLabel, words)

@@ -51,8 +51,10 @@ type Job struct {
 	ExpiryChosen bool
 	// WindowChosen means that the command has its own --window, which can be "any".
 	WindowChosen bool
-	// Updates has the IDs of the machines on which a release replaces an earlier version. Only those wait for their labels.
+	// Updates has the IDs of the machines in service whose version a release changes. Only those wait for their labels.
 	Updates map[string]bool
+	// Bases has what the plane keeps with the orders of a release, by machine ID. It needs wire.FeatureBases.
+	Bases map[string]*wire.OrderBasis
 	// SecretEnv means that an unconfirmed machine must not get the variables.
 	SecretEnv bool
 	Filter    *wire.MachineFilter // see Submission
@@ -82,18 +84,19 @@ type Addressee struct {
 	// Err says why the order was not submitted, or why it will never run.
 	Err error
 
-	job         *Job
-	address     order.Address
-	older       bool              // the agent or the plane does not know batches
-	lacks       planeclient.Lacks // of the agent
-	each        *wire.OrderEach
-	labelWindow wire.DailyWindow
-	utcOffset   string
-	withoutPuts error // why the machine cannot upload with presigned PUT, or nil
-	order       *wire.Order
-	signed      signed
-	lists       *teamlist.Update // nil unless the team has a chain
-	lost        bool             // the plane's answer did not arrive
+	job            *Job
+	address        order.Address
+	older          bool              // the agent or the plane does not know batches
+	lacks          planeclient.Lacks // of the agent
+	each           *wire.OrderEach
+	labelWindow    wire.DailyWindow
+	overridesLabel bool // the machine has another window in its label
+	utcOffset      string
+	withoutPuts    error // why the machine cannot upload with presigned PUT, or nil
+	order          *wire.Order
+	signed         signed
+	lists          *teamlist.Update // nil unless the team has a chain
+	lost           bool             // the plane's answer did not arrive
 }
 
 // Plan is a request that is ready to be signed.

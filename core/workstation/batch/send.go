@@ -17,6 +17,7 @@ func (a *Addressee) seal() (*wire.OrderSubmission, error) {
 	sealed, err := a.address.Submission(a.order, content, withLists(a.lists, a.signed.signature, len(content)))
 	if err == nil {
 		sealed.InTurn = a.job.Work.InTurn
+		sealed.Basis = a.job.Bases[a.ID]
 	}
 	return sealed, err
 }
@@ -29,7 +30,7 @@ type part struct {
 }
 
 // orderOverhead is more than the size of a submission's JSON without the encrypted order, in bytes.
-const orderOverhead = 1 << 10
+const orderOverhead = 2 << 10
 
 // sendInParts submits the orders as a batch. It encrypts them part by part, to save memory. After a request has failed,
 // it sends no further one.

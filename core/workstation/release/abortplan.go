@@ -11,25 +11,15 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// planAbort plans a rollback for which CanAbort is true.
+// planAbort plans a rollback with the method planner.Aborts.
 func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
 	planned := planner.ToRollBack(r, rollback)
 	orders, err := b.planReturnOf(ctx, r, rollback, window, planned)
 	if err != nil {
 		return nil, err
 	}
-	plan := &Plan{Preview: planner.Preview{Version: orders.Version, For: orders.For, Restores: orders.Restores, Outcomes: orders.Outcomes, Warnings: orders.Warnings}}
-	if planner.IsRolledBack(r, rollback.From) {
-		plan.Warnings = append(plan.Warnings, rollback.From.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
-	}
-	for _, m := range plan.Unlisted(r.MachinesOf(rollback.For)) {
-		plan.AddCancellations(m, planner.WaitingForVersion(m, rollback.From))
-	}
-	for _, m := range plan.Unlisted(r.MachinesOf(rollback.For)) {
-		if m.IsFrozen(r.Name) {
-			plan.Add(m, planner.Outcome{Effect: planner.FrozenEffect(m, r.Name)})
-		}
-	}
+	plan := &Plan{Preview: orders.Preview}
+	plan.AddAbort(r, rollback)
 	plan.apply = func(ctx context.Context) (Sent, error) {
 		if err := b.stopRollout(ctx, r, rollback); err != nil {
 			return Sent{}, err
@@ -53,7 +43,7 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 
 // planAbortAndReturn ends the bad version as planAbort does, but spares no machine.
 func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
-	plan, err := b.planReturn(ctx, r, rollback, window, 0)
+	plan, err := b.planReturn(ctx, r, rollback, window)
 	if err != nil {
 		return nil, err
 	}
@@ -72,25 +62,14 @@ func (b *Book) planReturnOf(ctx context.Context, r *history.Release, rollback pl
 	if len(machines) == 0 {
 		return emptyPlan(rollback.To.Mark()), nil
 	}
-	var aborts int64
-	if planner.CoversRing(r, rollback) {
-		aborts = rollback.From.Number
-	}
-	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
-	if sparesSome && len(machines) <= wire.MaxAboutNames {
-		rollback.For = rollback.For.LimitedTo(machines)
-		if own, err := planner.VersionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // the spared machines may have an earlier version
-			rollback.To = own
-		}
-	}
-	return b.planReturn(ctx, r, rollback, window, aborts)
+	return b.planReturn(ctx, r, rollback.LimitedTo(r, machines), window)
 }
 
 // stopRollout makes sure that no further machine of a rollback begins the bad version.
 func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
 	bad := rollback.From
-	if bad.HasEnded() || planner.CoversRing(r, rollback) {
-		if err := b.endVersion(ctx, r, bad); err != nil {
+	if verdict, ends := rollback.EndsVersion(r); ends {
+		if err := b.endVersion(ctx, r, bad, verdict); err != nil {
 			return err
 		}
 		if err := b.rereadOrders(ctx, r); err != nil {
@@ -98,7 +77,7 @@ func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback pla
 		}
 	}
 	for _, m := range r.MachinesOf(rollback.For) {
-		if err := b.withdraw(ctx, m, planner.WaitingForVersion(m, bad)); err != nil {
+		if err := b.withdraw(ctx, m, planner.WaitingForVersion(m, bad)...); err != nil {
 			return err
 		}
 	}
@@ -106,11 +85,7 @@ func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback pla
 }
 
 // endVersion records that a version is aborted, and cancels its batch.
-func (b *Book) endVersion(ctx context.Context, r *history.Release, bad *history.Revision) error {
-	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
-	if bad.State == history.Failed {
-		verdict.State = history.Failed
-	}
+func (b *Book) endVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
 	if !bad.IsAborted() {
 		if err := b.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {
 			return err

@@ -7,12 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/release/storage"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -25,6 +21,9 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	opts.Only = map[string]bool{}
 	for _, m := range machines {
 		opts.Only[m.ID] = true
+	}
+	if err := opts.confirm(planner.New(r, opts.Request).WindowDoubts()...); err != nil {
+		return err
 	}
 	if opts.Each != "" {
 		if err := b.replaceEntries(ctx, r, machines, *opts); err != nil {
@@ -41,32 +40,37 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 
 // replaceEntries stores new entries for these machines. They form a revision, so that fleet notices if the depot hides them.
 func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts Sync) error {
-	first := machines[0].Target
-	entries := map[string]storage.Entry{}
+	sets := b.sender.setsOf(ctx, r)
+	archives := map[string][]byte{}
+	var changes planner.EntryChanges
 	var changed, same []string
 	for _, m := range machines {
 		if m.Target.Entries == 0 {
 			return planner.ErrNoEntries(m.Target)
 		}
 		name, err := opts.Each.Choose(m.Name, m.Labels)
+		if err == nil {
+			archives[name], err = opts.Each.Archive(name, machines[0].Target.EachName)
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.DisplayName(), err)
 		}
-		archive, err := opts.Each.Archive(name, first.EachName)
-		if err != nil {
-			return fmt.Errorf("%s: %w", m.DisplayName(), err)
-		}
-		entries[name] = storage.Entry{Archive: archive, Digest: rand.Text()}
-		current, _ := b.sender.entryOf(ctx, r, m.Target, m.Name) // an entry that cannot be read counts as changed
-		keepsOwn := current.name == m.Name && name != m.Name
-		if keepsOwn || (current.archive != nil && batch.SameEntry(current.archive, archive)) {
-			same = append(same, m.Name) // it still goes into the revision, because the machine may have another entry than the depot
-		} else {
+		if changes.Replaces(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
 			changed = append(changed, m.Name)
+		} else { // it still goes into the revision, because the machine may have another entry than the depot
+			same = append(same, m.Name)
 		}
 	}
-	selection := b.selectForEntries(r, slices.Concat(changed, same), entries)
-	if err := b.storeNewEntries(ctx, r, first, replacement{machines: selection, entries: entries}); err != nil {
+	if doubt := changes.Doubt(); doubt != "" {
+		if err := opts.confirm(doubt); err != nil {
+			return err
+		}
+	}
+	content, partial := planner.Replace(r, machines, archives)
+	for _, label := range partial {
+		b.client.Progress.Notef("fleet: the other machines with %s keep its earlier entry; for all of them, use --again %[1]s", label)
+	}
+	if err := b.storeNewEntries(ctx, r, content); err != nil {
 		return err
 	}
 	verb := "replaced"
@@ -77,26 +81,18 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 	return nil
 }
 
-// replacement is the content of a revision that only gives some machines other entries.
-type replacement struct {
-	machines   history.Selection
-	entries    map[string]storage.Entry
-	copiedFrom int64 // see MemberFields
-}
-
-// storeNewEntries adds such a revision. A dry run stores nothing.
-func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, v *history.Revision, content replacement) error {
-	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: content.machines}
-	revision, err := b.sender.newVersion(ctx, r, v.Version, work)
+// storeNewEntries adds a revision that only replaces entries. A dry run stores nothing.
+func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, content planner.Replacement) error {
+	revision, err := b.sender.newVersion(ctx, r, content.Like.Version, content.Body())
 	if err != nil {
 		return err
 	}
-	revision.NewEntries = true
-	revision.CopiedFrom = content.copiedFrom
-	revision.State = history.Good
-	revision.SetID = history.SetID{Entries: revision.Number, EachName: v.EachName, EntriesBy: revision.Signer}
+	content.Complete(r, revision)
 	set := b.sender.entriesOf(r, revision)
-	set.ByName, set.Added = content.entries, maps.Clone(content.entries)
+	for name, archive := range content.Archives {
+		set.Added[name] = history.Entry{Archive: archive, Digest: rand.Text()}
+	}
+	set.ByName = maps.Clone(set.Added)
 	if b.client.DryRun {
 		r.Revisions = slices.Insert(r.Revisions, 0, revision)
 		return nil

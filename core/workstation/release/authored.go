@@ -3,36 +3,14 @@ package release
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// WorkOf returns the versions that rely on the keys with these fingerprints, and that machines have, await or should have.
+// WorkOf is history.Release.WorkOf for all releases.
 func (b *Book) WorkOf(keys ...string) (list []history.Authored) {
 	for _, r := range b.releases {
-		inForce := r.InForce()
-		for _, v := range r.Versions() {
-			if v.Promotes != 0 {
-				continue
-			}
-			work := history.Authored{Version: v.Mark(), Good: history.IsGood(v), Did: r.PartOf(v, keys)}
-			if slices.Contains(keys, v.AuthorKey()) {
-				work.Did = cmp.Or(work.Did, "published it") // a removal can have waiting orders too
-				r.AddMachinesTo(&work, v)
-			}
-			isNeeded := history.Find(inForce, func(other *history.Revision) bool { return other.Mark() == v.Mark() }) != nil
-			for _, revision := range r.Revisions {
-				if revision.Mark() == v.Mark() {
-					work.Did = cmp.Or(work.Did, r.PartOf(revision, keys))
-				} else if r.OverridesEntries(revision, v) && r.ReliesOn(revision, keys) {
-					work.Did = cmp.Or(work.Did, "signed its files of --each")
-				}
-			}
-			if isNeeded && !v.Removes() && work.Did != "" || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
-				list = append(list, work)
-			}
-		}
+		list = append(list, r.WorkOf(keys)...)
 	}
 	return list
 }
@@ -41,7 +19,7 @@ func (b *Book) WorkOf(keys ...string) (list []history.Authored) {
 // work that its author was never allowed to publish.
 func (b *Book) KeepGood(ctx context.Context, keys ...string) (steps []Step, failed error) {
 	for _, r := range b.releases {
-		revisions := slices.DeleteFunc(r.InUse(), func(v *history.Revision) bool { return !history.IsGood(v) || !r.ReliesOn(v, keys) || !r.WasAllowed(v) })
+		revisions := r.GoodWorkOf(keys)
 		if len(revisions) == 0 {
 			continue
 		}

@@ -22,6 +22,7 @@ type Book struct {
 	releases []*history.Release // in the sequence in which they were first made
 	named    bool               // the caller has named them
 	usage    *depot.Usage       // see depotUsage
+	assumed  *wire.LabelRequest // see AssumeLabels
 }
 
 // checkSetUp returns an error unless the person has what releases need.

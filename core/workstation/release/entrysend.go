@@ -3,14 +3,11 @@ package release
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -19,63 +16,68 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// eachSource returns the entries for the orders of a version that has entries.
-func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.Revision) batch.EachSource {
-	if !r.HasRings {
-		return s.entriesOf(r, v).Source(ctx)
-	}
+// eachSource returns the entries for the orders of a version that has entries. It notes each choice in the machine's basis, if any.
+func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.Revision, bases map[string]*wire.OrderBasis) batch.EachSource {
 	byName := map[string]*history.Machine{}
 	for _, m := range r.Machines {
 		byName[m.Name] = m
 	}
-	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
+	return func(to batch.EachReceiver) (each *wire.OrderEach, err error) {
+		if !r.HasRings {
+			each, _, err = s.entriesOf(r, v).SealedEntry(ctx, to)
+			return each, err
+		}
 		m := byName[to.Name]
-		var each *wire.OrderEach
-		number, err := planner.FindEntry(r, v, m, func(source *history.Revision, labels map[string]string) error {
-			set := s.entriesOf(r, source)
-			to.Labels = labels
-			found, err := set.Source(ctx)(to)
-			each = cmp.Or(found, each)
+		var chosen string
+		number, err := planner.FindEntry(r, v, to.Name, m, func(source *history.Revision, q planner.Query) error {
+			to.Name, to.Labels = q.Name, q.Labels
+			found, name, err := s.entriesOf(r, source).SealedEntry(ctx, to)
+			if err == nil {
+				each, chosen = found, name
+			}
 			return err
 		})
-		if err != nil {
+		if err := cmp.Or(err, planner.CheckEntryNumber(r, m, number)); err != nil {
 			return nil, err
 		}
-		if m != nil && number < planner.EntryOn(r, m) {
-			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
-				WithSteps(
-					remedy.Fix("to give the entry again", "release", "sync", r.Name, "--again", m.DisplayName(), "--each", "DIR").WithPlaceholder(),
-					remedy.Fix("or publish a new version with --each"),
-				)
+		if m != nil && bases[m.ID] != nil {
+			bases[m.ID].Entry = number
+			if orderspec.IsLabelEntry(chosen) {
+				bases[m.ID].EntryLabel = chosen
+			}
 		}
 		return each.WithNumber(number), nil
 	}
 }
 
-// namedEntry is an archive with its name in the directory of --each.
-type namedEntry struct {
-	name    string
-	archive []byte
-	origin  int64 // the number of the set in which a person has published it
+// storedSets implements planner.Sets for one call of the planner. It reads each set from the depot once.
+type storedSets struct {
+	ctx     context.Context
+	sender  *sender
+	release *history.Release
 }
 
-// entryOf returns the entry that the machine or label with this name has for a version. It is empty if there is none.
-func (s *sender) entryOf(ctx context.Context, r *history.Release, v *history.Revision, name string) (entry namedEntry, _ error) {
-	_, err := planner.FindEntry(r, v, r.MachineNamed(name), func(source *history.Revision, labels map[string]string) error {
-		set := s.entriesOf(r, source)
-		if err := set.ReadEntries(ctx); err != nil {
-			return err
-		}
-		chosen, err := set.Choose(name, labels)
-		if err == nil {
-			entry = namedEntry{chosen, set.ByName[chosen].Archive, r.OriginOf(set.Entries)}
-		}
-		return err
-	})
-	if fault.CodeOf(err) == orderspec.CodeNoEntry {
-		return namedEntry{}, nil
+func (s *sender) setsOf(ctx context.Context, r *history.Release) storedSets {
+	return storedSets{ctx, s, r}
+}
+
+// Entries implements planner.Sets.
+func (s storedSets) Entries(source *history.Revision) (map[string]history.Entry, error) {
+	set := s.sender.entriesOf(s.release, source)
+	err := set.ReadEntries(s.ctx)
+	return set.ByName, err
+}
+
+// SealedFor implements planner.Sets.
+func (s storedSets) SealedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
+	oneTime, err := s.sender.client.Plane.Admissions().OneTimeKeys(m.ID)
+	if err != nil {
+		return nil, err
 	}
-	return entry, err
+	to := batch.EachReceiver{OneTime: oneTime.Address}
+	to.Address, _ = order.ParseAddress(m.Address) // nothing is sealed for a missing address
+	set := s.sender.entriesOf(s.release, source)
+	return func(name string) bool { return set.IsSealedFor(to, name) }, set.ReadCopies(s.ctx)
 }
 
 // addEntries adds the entries of a directory that a version lacks. It returns an error if a machine has another entry.
@@ -85,34 +87,9 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 	if err != nil {
 		return err
 	}
-	var changed, unused []string
-	for _, name := range slices.SortedFunc(maps.Keys(others), nameset.Compare) {
-		current, err := s.entryOf(ctx, r, v, name)
-		switch {
-		case err != nil:
-			return err
-		case batch.SameEntry(current.archive, others[name]):
-		case !r.HasMachineFor(name):
-			unused = append(unused, name)
-		default:
-			changed = append(changed, name)
-		}
-	}
-	if len(changed) > 0 {
-		sync := []string{"release", "sync", r.Name, "--each", string(dir)}
-		again := slices.Clone(sync)
-		selection := nameset.Fold(changed)
-		if i := slices.IndexFunc(changed, orderspec.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
-			selection = changed[i : i+1]
-		}
-		for _, names := range selection {
-			again = append(again, "--again", names)
-		}
-		return fault.New(fault.Refused, planner.CodeDiffers, "the version has other entries for %s", view.Names(changed)).
-			WithSteps(
-				remedy.Fix("to replace them first", again...).Then(sync...),
-				remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),
-			)
+	unused, err := planner.CheckOnlyAdds(r, s.setsOf(ctx, r), v, others, string(dir))
+	if err != nil {
+		return err
 	}
 	if len(unused) > 0 {
 		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, view.Names(unused))
@@ -133,12 +110,8 @@ func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
 
 // sealForJobs makes sure that a job's next version reaches the machines with their entries.
 func (s *sender) sealForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
-	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
-		if before == nil || before.Entries == 0 || r.CheckEntries(before) != nil {
-			continue
-		}
-		next := &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.Head() + 1}, SetID: before.SetID}}
-		if err := s.sealFor(ctx, s.eachSource(ctx, r, next), machines); err != nil {
+	for _, next := range planner.NextVersionsOfJobs(r) {
+		if err := s.sealFor(ctx, s.eachSource(ctx, r, next, nil), machines); err != nil {
 			return err
 		}
 	}
@@ -170,4 +143,11 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		}
 	}
 	return nil
+}
+
+// noteLabelEntries prints planner.LabelEntryNotes. The directory can be "".
+func (s *sender) noteLabelEntries(ctx context.Context, r *history.Release, dir batch.EachDir) {
+	for _, note := range planner.LabelEntryNotes(r, s.setsOf(ctx, r), dir.Names()) {
+		s.client.Progress.Notef("fleet: %s", note)
+	}
 }

@@ -127,9 +127,9 @@ func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		entry, err := b.sender.entryOf(ctx, r, v, name)
-		if err == nil && entry.name == name && orderspec.IsEntryName(name) {
-			err = unpackEntry(entry.archive, dir, filepath.Join(dir, "each", name))
+		entry, err := planner.EntryNamed(r, b.sender.setsOf(ctx, r), v, name)
+		if err == nil && entry.Name == name && orderspec.IsEntryName(name) {
+			err = unpackEntry(entry.Archive, dir, filepath.Join(dir, "each", name))
 		}
 		if err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
 			return fmt.Errorf("cannot write the entry of %s: %w", printable.Line(name), err)

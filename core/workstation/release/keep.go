@@ -71,12 +71,9 @@ func quoteCommand(w orderspec.Work) string {
 // Keep accepts the versions that ReasonsToKeep has described. It then restores their health checks and waiting orders.
 func (b *Book) Keep(ctx context.Context, r *history.Release) ([]Step, error) {
 	revisions := r.ToKeep()
-	for _, v := range revisions {
-		followsBase := v.Base != nil && slices.Contains(revisions, v.Base) && v.Batch == nil
-		if v.State == history.Undecided && v.CanBeKept() && !followsBase {
-			if err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
-				return nil, err
-			}
+	for _, v := range r.ToDeclareGood() {
+		if err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
+			return nil, err
 		}
 	}
 	return b.adopt(ctx, r, revisions, nil)
@@ -105,46 +102,20 @@ func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*histo
 	if err != nil {
 		return nil, err
 	}
-	isKept := func(o wire.OrderRecord) bool {
-		return o.Release != nil && o.Release.Name == r.Name && kept[o.Release.Number]
-	}
-	for _, m := range fresh.Release(r.Name).Machines {
-		waiting := slices.DeleteFunc(m.WaitingFor(r.Name), func(o wire.OrderRecord) bool { return !isKept(o) })
-		if err := fresh.withdraw(ctx, m, waiting); err != nil { // they name the former author
-			return nil, err
-		}
-		m.Expire(func(o wire.OrderRecord) bool {
-			return isKept(o) && (o.State == wire.OrderRefused || o.State == wire.OrderCancelled)
-		})
-	}
 	return fresh.Sync(ctx, Sync{Request: planner.Request{Kept: kept}})
 }
 
-// adoptVerdict records a revision's state if its verdict is about to become invalid. That happens when the verdict's signer
-// leaves, and for a job's verdict also when the version gets a new author.
 func (b *Book) adoptVerdict(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
-	if !v.HasBatch() || v.State != history.Good && v.State != history.Failed {
-		return nil
+	if doc, needed := r.VerdictToAdopt(v, changesAuthor, leaving); needed {
+		return b.shelf.SignVerdict(ctx, r, v, doc)
 	}
-	doc := history.VerdictDoc{State: v.State}
-	if old := v.Verdict; old != nil {
-		if old.Doc.State == v.State && r.TrustOf(old.Signer) == history.Full && !slices.Contains(leaving, old.Signer) {
-			return nil
-		}
-		doc.Aborted = v.IsAborted()
-		doc.Decided = old.Doc.Decided && history.IsGood(v)
-	} else if !changesAuthor {
-		return nil
-	}
-	return b.shelf.SignVerdict(ctx, r, v, doc)
+	return nil
 }
 
 // adoptDocument signs the document that the person was shown, and removes the former signatures.
 func (b *Book) adoptDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
 	former := r.ObjectsOf(history.KindVersion, v.Number)
-	doc := v.VersionDoc
-	doc.Author, doc.Reach = "", v.Origin()
-	doc.Guarded = v.Guarded || !r.Rights.WasFull(v.AuthorKey()) && (v.Files != 0 || v.Entries != 0)
+	doc := r.DocumentToAdopt(v)
 	if err := storage.WriteDocument(ctx, b.shelf, r, doc, v.Mark().String()); err != nil {
 		return err
 	}
@@ -153,18 +124,14 @@ func (b *Book) adoptDocument(ctx context.Context, r *history.Release, v *history
 }
 
 func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.Revision, leaving []string) error {
-	for _, o := range slices.Clone(r.Objects) {
+	for _, o := range r.EntriesToAdopt(v, leaving) {
 		signer := r.Rights.SignerOf(o)
-		stays := r.Rights.MayAddEntries(signer, r.Name) && !slices.Contains(leaving, signer)
-		if o.Kind != history.KindEntries && o.Kind != history.KindCopies || !v.Uses(o) || stays {
-			continue
-		}
 		file, err := b.shelf.Store.Get(ctx, o.Name)
 		if err != nil {
 			return operator.DepotFault(err)
 		}
 		signed, err := storage.OpenDocument[history.Header](b.shelf.Team.Chain.Identity, o, file)
-		hasCounted := err == nil && signed.Signer == signer && (r.Rights.WasFull(signer) || signer == v.EntriesBy)
+		hasCounted := err == nil && signed.Signer == signer && r.OnceAcceptedEntries(v.SetID, signer)
 		if hasCounted {
 			if err := b.shelf.WriteText(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
 				return err

@@ -39,3 +39,13 @@ func (b *Book) List() ([]planner.Summary, error) {
 	}
 	return list, nil
 }
+
+// Diagnose is like List, and also finds the obstacles of machines. For that, it may read their entries from the depot.
+func (b *Book) Diagnose(ctx context.Context) ([]planner.Summary, error) {
+	list, err := b.List()
+	for i := range list {
+		r := b.Release(list[i].Name)
+		planner.Diagnose(r, b.sender.setsOf(ctx, r), &list[i])
+	}
+	return list, err
+}

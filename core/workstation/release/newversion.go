@@ -27,30 +27,14 @@ func (s *sender) newVersion(ctx context.Context, r *history.Release, name string
 	if err := s.shelf.CheckMaySeal(ctx); err != nil {
 		return nil, err
 	}
-	v := &history.Revision{Signer: own.Fingerprint, Content: work}
-	v.Header = s.shelf.Header(history.KindVersion, r.Name, r.NextNumber(time.Now()))
-	v.Version, v.First = name, v.Number
-	if r.Exists() {
-		v.First = r.First()
-	}
-	if good := r.LastGood(); good != nil {
-		v.LastGood = good.Number
-	}
-	for _, earlier := range r.Revisions[:min(len(r.Revisions), history.KeptRevisions)] {
-		if earlier.State == history.Failed || earlier.State == history.Cancelled {
-			v.Ended = append(v.Ended, earlier.Number)
-		}
-	}
-	if r.HasRings {
-		v.Rings = true
-		v.Previous = r.Head()
-		v.Scope = s.shelf.ScopeOf(r, work.Machines)
-	}
-	if v.Selects, err = work.Machines.Matcher(); err != nil {
+	v, err := r.NewRevision(name, own.Fingerprint, work, time.Now())
+	if err != nil {
 		return nil, err
 	}
-	v.MaxFailed = work.Pacing.MaxFailed
-	work.Work.Release = new(v.Mark())
+	v.Team = s.shelf.Team.Chain.Identity
+	if v.Rings {
+		v.Scope = s.shelf.ScopeOf(r, work.Machines)
+	}
 	v.Submitter, err = s.client.Person(ctx)
 	return v, err
 }
@@ -61,14 +45,13 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 	if err != nil {
 		return nil, err
 	}
-	if len(ready.Machines) == 0 && len(ready.frozen) > 0 && d.Version.HasBatch() {
-		return nil, planner.ErrAllFrozen(d.Version, ready.frozen)
-	}
-	if ready.ChangesVersion() {
-		d.Version.Replaces = r.ReplacedOn(ready.Machines)
+	if err := d.RecordFrozen(r, ready.frozen); err != nil {
+		return nil, err
 	}
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), For: d.Content.Machines}}
-	plan.addBatch(ready)
+	plan.addBatch(r, ready)
+	plan.Warnings = append(plan.Warnings, planner.SelectorNotes(r, d.Version)...)
+	plan.AddEntryChanges(r, s.setsOf(ctx, r), d)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }
 	return plan, nil
 }

@@ -27,7 +27,7 @@ func emptyPlan(version wire.ReleaseMark) *Plan {
 }
 
 // addBatch adds the machines of a prepared batch.
-func (p *Plan) addBatch(ready *prepared) {
+func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 	p.Warnings = append(p.Warnings, ready.downloads.notes...)
 	byID := map[string]*history.Machine{}
 	for _, m := range ready.Machines {
@@ -46,7 +46,7 @@ func (p *Plan) addBatch(ready *prepared) {
 	for _, m := range ready.frozen {
 		p.Add(m, planner.Outcome{Effect: planner.FrozenEffect(m, p.Version.Name)})
 	}
-	p.Warnings = append(p.Warnings, ready.freezeWarnings()...)
+	p.AddExceptions(r, ready.Delivery)
 }
 
 // effectOn describes the order of one machine.

@@ -20,7 +20,7 @@ func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repe
 		return nil, err
 	}
 	plan := &Plan{Preview: planner.Preview{Version: repeat.Version.Mark()}}
-	plan.addBatch(ready)
+	plan.addBatch(r, ready)
 	plan.Warnings = append(plan.Warnings, repeat.WindowWarnings()...)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.sendRepetition(ctx, r, repeat, ready) }
 	return plan, nil

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Retry submits a further round of a batch of a release.
-func (b *Book) Retry(ctx context.Context, named *batch.Named, opts planner.RetryOptions) (Sent, error) {
+// PlanRetry plans a further round of a batch of a release.
+func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.RetryOptions) (*Plan, error) {
 	live := named.Batch()
 	r := b.Release(live.About.Release.Name)
 	repeats := map[string]bool{}
@@ -20,17 +20,23 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts planner.Retry
 	}
 	d, err := planner.PlanRetry(r, live, repeats, opts, time.Now())
 	if err != nil {
-		return Sent{}, err
+		return nil, err
 	}
+	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
 	if len(d.Machines) == 0 {
-		return Sent{Version: *live.About.Release, Batch: live.ID, revision: d.Version.Number}, nil
+		plan.apply = func(context.Context) (Sent, error) {
+			return Sent{Version: *live.About.Release, Batch: live.ID, revision: d.Version.Number}, nil
+		}
+		return plan, nil
 	}
 	ready, err := b.sender.prepare(ctx, r, d)
 	if err != nil {
-		return Sent{}, err
+		return nil, err
 	}
 	if len(ready.frozen) > 0 {
 		b.client.Progress.Notef("fleet: skipping the frozen machines %s", view.Names(history.NamesOf(ready.frozen)))
 	}
-	return b.sender.send(ctx, r, ready)
+	plan.AddExceptions(r, d)
+	plan.apply = func(ctx context.Context) (Sent, error) { return b.sender.send(ctx, r, ready) }
+	return plan, nil
 }

@@ -3,7 +3,6 @@ package release
 import (
 	"context"
 	"crypto/rand"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
-	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
@@ -74,7 +72,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		request.About.CatchesUp = !v.Removes()
 	}
 	if r.HasRings && r.PlaneHasRings {
-		request.About.Ring = ring(d)
+		request.About.Ring = d.Ring()
 	}
 	if d.Continues != nil {
 		if err := s.continueBatch(ctx, d, &request); err != nil {
@@ -92,12 +90,16 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	job.SecretEnv = v.Content.HasSecretEnv()
 	job.WindowChosen = d.WindowChosen
 	job.Updates = map[string]bool{}
+	job.Bases = map[string]*wire.OrderBasis{}
 	for _, m := range d.Machines {
-		job.Updates[m.ID] = d.ChangesVersion() && m.Installed(r.Name).Version != ""
+		job.Updates[m.ID] = d.HasLabelWindow(r, m)
+		if r.PlaneHasBases {
+			job.Bases[m.ID] = d.Basis(r, m)
+		}
 	}
 	job.Filter = d.Content.Machines.Filter()
 	if v.Entries != 0 {
-		job.Each = s.eachSource(ctx, r, v)
+		job.Each = s.eachSource(ctx, r, v, job.Bases)
 	}
 	if v.Files != 0 && !d.UploadsOwnFiles {
 		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
@@ -109,30 +111,13 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	return request, err
 }
 
-// chooseWindow gives the orders the window that the person has typed. Otherwise it names the window of their version.
-func (s *sender) chooseWindow(d *planner.Delivery, typed orderspec.Window) error {
-	if kept := d.Content.Work.Window; !typed.DailySet && !kept.IsZero() {
-		s.client.Progress.Notef("fleet: the orders of %s wait for its window %s; to start at once, add --window any", d.Version.Mark(), kept)
+// chooseWindow is planner.Delivery.ChooseWindow, and prints the notes.
+func (s *sender) chooseWindow(r *history.Release, d *planner.Delivery, typed orderspec.Window) error {
+	notes, err := d.ChooseWindow(r, typed)
+	for _, note := range notes {
+		s.client.Progress.Notef("fleet: %s", note)
 	}
-	followsLabels := !typed.DailySet && d.Content.Work.Window.IsZero() && d.ChangesVersion()
-	if followsLabels && slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return m.Labels[standing.WindowLabel] != "" }) {
-		s.client.Progress.Notef("fleet: machines change their version only in their %s; to start at once, add --window any", standing.WindowLabel)
-	}
-	d.WindowChosen = typed.DailySet
-	return typed.ApplyDaily(&d.Content.Work)
-}
-
-// ring tells the plane what it needs for its page of releases.
-func ring(d *planner.Delivery) *wire.ReleaseRing {
-	v := d.Version
-	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.Repeats}
-	if v.Promotes != 0 {
-		ring.Promotion = v.Number
-	}
-	for _, part := range d.Content.Machines.Parts() {
-		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{Selector: part.Selector, Names: part.Names, Except: part.Except})
-	}
-	return ring
+	return err
 }
 
 // continueBatch makes a request add its orders to a batch that the plane has.
@@ -161,7 +146,7 @@ type prepared struct {
 
 // prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
 func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Delivery) (*prepared, error) {
-	frozen := d.DropFrozen()
+	frozen := d.DropFrozen(r)
 	request, err := s.newRequest(ctx, r, d)
 	if err != nil {
 		return nil, err

@@ -1,18 +1,17 @@
 package release
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/release/storage"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -24,6 +23,15 @@ type Sync struct {
 	Prunes    bool          // remove old documents in spite of Only
 	// Show gets the plan of each release before its orders are submitted. It can be nil.
 	Show func(*planner.Preview)
+	// Confirm gets the doubts about a step, and returns an error to prevent it. It can be nil without Again.
+	Confirm func(doubts []string) error
+}
+
+func (s Sync) confirm(doubts ...string) error {
+	if len(doubts) == 0 {
+		return nil
+	}
+	return s.Confirm(doubts)
 }
 
 // Step is what a Sync has done for one version, or why it could do nothing.
@@ -58,11 +66,8 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return nil, err
 		}
 	}
-	if opts.Relabel != nil {
-		b.noteUnknownFreeze(opts.Relabel.Set)
-	}
-	if opts.Relabel != nil && b.client.DryRun {
-		b.assumeLabels(opts)
+	if opts.Each != "" {
+		b.sender.noteLabelEntries(ctx, releases[0], opts.Each)
 	}
 	if opts.Again != nil {
 		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
@@ -89,32 +94,22 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 
 // addEntries adds a directory's new entries to the latest version, and to the versions that new machines get.
 func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) error {
-	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
+	versions, err := planner.SetsToExtend(r)
+	if err != nil {
 		return err
 	}
-	// A held version of another ring gets no orders, so it must not keep the entries from the other versions.
-	usable := slices.DeleteFunc(r.InForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
-	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
-	if len(versions) == 0 {
-		return planner.ErrNoEntries(r.Latest())
-	}
-	fresh := map[string]storage.Entry{}
-	for i, v := range versions {
-		if err := r.CheckNotHeld(v); err != nil {
-			return err
-		}
+	fresh := map[string]history.Entry{}
+	for _, v := range versions[1:] {
 		set := b.sender.entriesOf(r, v)
-		var err error
-		if i == 0 {
-			err = b.sender.addEntries(ctx, r, v, opts.Each)
-		} else {
-			_, err = set.AddMissing(ctx, opts.Each)
-		}
-		if err != nil {
+		if _, err := set.AddMissing(ctx, opts.Each); err != nil {
 			return err
 		}
 		maps.Copy(fresh, set.Added)
 	}
+	if err := b.sender.addEntries(ctx, r, versions[0], opts.Each); err != nil {
+		return err
+	}
+	maps.Copy(fresh, b.sender.entriesOf(r, versions[0]).Added)
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
 	if !b.client.DryRun {
@@ -143,13 +138,16 @@ func (s Step) HasFailed() bool {
 	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
-// assumeLabels applies Sync.Relabel to this command's copy of the machines.
-func (b *Book) assumeLabels(opts Sync) {
+// AssumeLabels changes the labels of the machines with these IDs in this command's copy, for a dry run of fleet label.
+func (b *Book) AssumeLabels(ids map[string]bool, change *wire.LabelRequest) {
+	b.assumed = change
 	b.client.AssumedLabels = map[string]map[string]string{}
 	for _, r := range b.releases {
-		for _, m := range history.Filter(r.Machines, opts.Concerns) {
-			m.Labels = relabelled(m.Labels, opts.Relabel)
-			b.client.AssumedLabels[m.ID] = m.Labels
+		for _, m := range r.Machines {
+			if ids[m.ID] {
+				m.Labels = relabelled(m.Labels, change)
+				b.client.AssumedLabels[m.ID] = m.Labels
+			}
 		}
 	}
 }
@@ -166,4 +164,13 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 	}
 	maps.Copy(after, change.Set)
 	return after
+}
+
+// NoteUnknownFreeze warns of a mistyped name, which would leave machines unprotected.
+func (b *Book) NoteUnknownFreeze(labels map[string]string) {
+	for _, name := range standing.FrozenReleases(labels) {
+		if name != standing.FreezeAll && !slices.ContainsFunc(b.releases, func(r *history.Release) bool { return r.Name == name }) {
+			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s takes the name of a release, or all", name, standing.FreezeLabel)
+		}
+	}
 }

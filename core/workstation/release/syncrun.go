@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -18,32 +18,18 @@ type syncRun struct {
 	release *history.Release
 	opts    Sync
 
-	plan       *Plan
-	departures []planner.Departure // those with orders to cancel
-	batches    []*prepared
-	needs      planner.SyncPlan
-	moved      map[string]string // see planMoves
-}
-
-func (b *Book) newSyncRun(r *history.Release, opts Sync) *syncRun {
-	return &syncRun{Book: b, release: r, opts: opts, plan: &Plan{Preview: planner.Preview{Version: wire.ReleaseMark{Name: r.Name}}}}
+	plan    Plan
+	needs   planner.SyncPlan
+	batches []*prepared
 }
 
 // syncOne applies as much as it could plan, so that a problem in one ring does not stop the other rings.
 func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]Step, error) {
-	s := b.newSyncRun(r, opts)
-	problem := s.planLeaving(ctx)
-	if problem == nil {
-		problem = s.planMoves(ctx)
-	}
-	if problem == nil {
-		s.planReplacing()
-		problem = s.planCatchUp(ctx)
-	}
-	s.addRest()
-	s.nameNewEntries()
-	if opts.Relabels(standing.FreezeLabel) {
-		s.plan.Hints = planner.RejoinSteps(r, s.needs.Concerned)
+	s := &syncRun{Book: b, release: r, opts: opts}
+	s.plan.Version.Name = r.Name
+	problem := s.makePlan(ctx)
+	if slices.Contains(opts.ChangedLabels, standing.FreezeLabel) {
+		s.plan.Hints = append(s.plan.Hints, planner.RejoinSteps(r, s.needs.Concerned)...)
 	}
 	if opts.Show != nil {
 		opts.Show(&s.plan.Preview)
@@ -69,86 +55,106 @@ func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]St
 	return steps, err
 }
 
-// planCancelling adds the cancellation of waiting orders. The rest of the plan renews those that the machine still needs.
-func (s *syncRun) planCancelling(m *history.Machine, orders []wire.OrderRecord) {
-	if len(orders) == 0 {
-		return
+// makePlan reads the facts that the planner still lacks, and checks the orders that it decides on.
+func (s *syncRun) makePlan(ctx context.Context) (problem error) {
+	r := s.release
+	moves, moveErr := planner.FindMoves(r, s.opts.Request, s.sender.setsOf(ctx, r))
+	p := planner.New(r, s.opts.Request)
+	p.Moves = moves
+	if p.AtPlane, problem = s.readAtPlane(ctx, p.Affected()); problem != nil {
+		return problem
 	}
-	s.departures = append(s.departures, planner.Departure{Machine: m, Cancels: orders})
-	s.plan.AddCancellations(m, orders)
-	m.AssumeCancelled(orders...)
-}
-
-// planCatchUp adds the orders that machines lack.
-func (s *syncRun) planCatchUp(ctx context.Context) (problem error) {
-	s.needs, problem = planner.PlanSync(s.release, s.opts.Request, time.Now())
-	if s.needs.NoGood && s.opts.Only != nil {
-		s.client.Progress.Notef("fleet: %s has no good version yet, so no machine catches up with it", s.release.Name)
+	for _, content := range p.Copies() {
+		if moveErr = s.storeNewEntries(ctx, r, content); moveErr != nil {
+			break
+		}
+	}
+	s.needs, problem = p.Sync()
+	defer p.ExplainRest(&s.plan.Preview, s.needs)
+	for _, c := range s.needs.Cancellations {
+		s.plan.Add(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, To: c.Order.Release.Version, Reason: string(c.Reason)}})
+	}
+	if moveErr != nil { // an order with a former secret is cancelled all the same
+		return moveErr
+	}
+	if s.opts.Only != nil || s.client.DryRun { // cron would repeat these notes for ever
+		s.noteLeftAlone(moves)
 	}
 	for _, d := range s.needs.Deliveries {
-		if !s.keepsWindow(d) {
-			if err := s.sender.chooseWindow(d, s.opts.Window); err != nil {
+		if s.needs.TakesWindow(d) {
+			if err := s.sender.chooseWindow(r, d, s.opts.Window); err != nil {
 				return err
 			}
 		}
-		if err := s.add(ctx, d); err != nil {
+		ready, err := s.sender.prepare(ctx, r, d)
+		if err != nil {
 			return err
 		}
+		s.batches = append(s.batches, ready)
+		s.plan.addBatch(r, ready)
 	}
 	return problem
 }
 
-// keepsWindow reports whether a batch ignores --window. An urgent repair must not also hurry a version that is being tried.
-func (s *syncRun) keepsWindow(d *planner.Delivery) bool {
-	repairs := slices.ContainsFunc(s.needs.Deliveries, func(d *planner.Delivery) bool { return d.Repeats })
-	return s.opts.Again == nil || (repairs && d.Continues != nil)
-}
-
-func (s *syncRun) add(ctx context.Context, d *planner.Delivery) error {
-	ready, err := s.sender.prepare(ctx, s.release, d)
-	if err != nil {
-		return err
+// readAtPlane returns planner.Planner.AtPlane.
+func (s *syncRun) readAtPlane(ctx context.Context, machines []*history.Machine) (map[string]*history.Machine, error) {
+	byID := map[string]*history.Machine{}
+	for _, m := range machines {
+		row, err := s.client.Client.Machine(ctx, m.ID)
+		if err != nil {
+			return nil, err
+		}
+		atPlane := *m
+		atPlane.Name = row.Name
+		atPlane.Labels = relabelled(row.Labels, s.assumed)
+		byID[m.ID] = &atPlane
 	}
-	s.batches = append(s.batches, ready)
-	s.plan.addBatch(ready)
-	return nil
+	return byID, nil
 }
 
-// addRest accounts for the concerned machines that get no order.
-func (s *syncRun) addRest() {
-	var machines []*history.Machine
-	reasons := map[*history.Machine]string{}
+// noteLeftAlone names the machines that no sync can help.
+func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
+	name := s.release.Name
+	notef := s.client.Progress.Notef
+	for _, m := range s.needs.CannotLeave {
+		notef("fleet: %s keeps the check of %s, because its agent or the plane is too old; after the update, run: fleet release sync", m.DisplayName(), name)
+	}
 	for _, m := range s.needs.Concerned {
-		machines = append(machines, m.Machine)
-		switch {
-		case len(planner.NeedsOf(s.release, m, s.opts.Request)) > 0:
-			reasons[m.Machine] = "an error prevents its order"
-		case m.ShownState() == standing.Frozen:
-			reasons[m.Machine] = planner.FrozenEffect(m.Machine, s.release.Name).Reason
-		case len(planner.NeedsOf(s.release, m, planner.Request{Failed: true})) > 0:
-			reasons[m.Machine] = "its order has failed, and only fleet release sync --failed repeats it"
+		if move, moved := moves[m.ID]; moved && move.Entry.Name == "" {
+			notef("fleet: warning: %s has left %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), move.Left, name)
 		}
 	}
-	for _, m := range s.plan.Unlisted(machines) {
-		if reason := reasons[m]; reason != "" {
-			s.plan.Add(m, planner.Outcome{Effect: planner.Effect{Action: planner.Skipped, Reason: reason}})
+	if s.needs.NoGood {
+		notef("fleet: %s has no good version yet, so no machine catches up with it", name)
+	}
+}
+
+// withdraw cancels waiting orders of a machine as outdated, except in a dry run.
+func (b *Book) withdraw(ctx context.Context, m *history.Machine, orders ...wire.OrderRecord) error {
+	if b.client.DryRun {
+		return nil
+	}
+	for _, o := range orders {
+		err := b.client.Client.CancelOutdated(ctx, m.ID, o.ID)
+		if err != nil && !batch.IsConflict(err) { // a conflict means that the machine has just claimed the order
+			return err
 		}
 	}
-	s.plan.AddUnchanged(machines)
+	return nil
 }
 
 // apply cancels and submits the planned orders. In a dry run, it only describes them.
 func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 	r := s.release
 	var cancelled []string
-	for _, d := range s.departures {
-		if err := s.withdraw(ctx, d.Machine, d.Cancels); err != nil {
+	for _, d := range s.needs.Cancellations {
+		if err := s.withdraw(ctx, d.Machine, d.Order); err != nil {
 			return nil, err
 		}
-		cancelled = append(cancelled, d.DisplayName())
+		cancelled = append(cancelled, d.Machine.DisplayName())
 	}
 	if len(cancelled) > 0 {
-		steps = append(steps, Step{Release: r.Name, Machines: []string{}, Cancelled: cancelled})
+		steps = append(steps, Step{Release: r.Name, Machines: []string{}, Cancelled: slices.Compact(cancelled)})
 	}
 	if len(s.needs.Missed) > 0 {
 		steps = append(steps, Step{Release: r.Name, Version: r.Latest().Version, Machines: []string{}, Missed: s.needs.Missed})
@@ -159,7 +165,7 @@ func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 			return steps, err
 		}
 		steps = append(steps, step)
-		if window := ready.Content.Work.Window; s.keepsWindow(ready.Delivery) && len(step.Machines) > 0 && !window.IsZero() {
+		if window := ready.VersionWindow(r); !s.needs.TakesWindow(ready.Delivery) && len(step.Machines) > 0 && !window.IsZero() {
 			s.client.Progress.Notef("fleet: machines install %s only in its window %s", ready.Version.Mark(), window)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
@@ -35,12 +34,8 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 	if !mark.Removes() {
 		c.Fate = r.FateOf(mark, v)
 	}
-	if v != nil && v.Only && v.State == history.Good {
-		others := map[string]bool{}
-		for _, m := range r.Machines {
-			others[m.ID] = !v.Selects(m)
-		}
-		if c.Steps, err = fresh.leave(ctx, r, Sync{Request: planner.Request{Only: others}}); err != nil {
+	if others := planner.Displaced(r, v); len(others) > 0 {
+		if c.Steps, err = fresh.syncOne(ctx, r, Sync{Request: planner.Request{Only: others}}); err != nil {
 			return c, err
 		}
 	}

@@ -59,6 +59,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StrangerCannotUseUpID", strangerCannotUseUpID},
 		{"NewOwnerSeesRunningOrders", newOwnerSeesRunningOrders},
 		{"NewPersonSeesNothingOfFormerOne", newPersonSeesNothingOfFormerOne},
+		{"UnhealthyVersionStopsSpreading", unhealthyVersionStopsSpreading},
 		{"SleeperRunsOnlyLatestVersion", sleeperRunsOnlyLatestVersion},
 		{"MachineFallsBackToGoodVersion", machineFallsBackToGoodVersion},
 		{"RemovalReplacesAllVersions", removalReplacesAllVersions},

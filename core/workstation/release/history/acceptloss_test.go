@@ -52,3 +52,27 @@ func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
 		t.Error("a colleague who knows the revision sees no gap")
 	}
 }
+
+func TestWhichRevisionIsLost(t *testing.T) { // R53
+	index := func(first, last int64, kept ...int64) change {
+		return func(r *history.Release) {
+			r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 9}, Kept: kept, Lost: []history.Span{{First: first, Last: last}}}}
+		}
+	}
+	question := func(r *history.Release) bool { return r.IsLost(5) }
+	ask(t, "v1 good role=kiosk", question, map[string]row{
+		"an accepted loss":           want("true", index(4, 6)),
+		"an earlier one":             want("false", index(2, 4)),
+		"a later one":                want("false", index(6, 8)),
+		"the index still expects it": want("false", index(4, 6, 5)),
+		"it has returned":            want("false", index(4, 6), edit(1, func(v *history.Revision) { v.Number = 5 })),
+	})
+}
+
+func TestGapBeforeEndOfRingsIsHarmless(t *testing.T) { // R53
+	question := func(r *history.Release) []bool { return []bool{r.IsComplete(), r.CheckAfterGaps(nil) == nil} }
+	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
+		"the rings go on": want("[false false]", gap(1)),
+		"they have ended": want("[true true]", gap(1), edit(2, func(v *history.Revision) { v.Only = true })),
+	})
+}

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"slices"
 
 	"fleet.example/fleet/core/protocol/order"
@@ -65,4 +66,36 @@ func (r *Release) WasAllowed(v *Revision) bool {
 	}
 	sample := v.Content.Work.Sample(v.Content.Env, v.Content.Input, r.Rights.Now)
 	return slices.ContainsFunc(r.Rights.past[v.AuthorKey()], func(key wire.Signer) bool { return order.WithinLimits(key, sample) == nil })
+}
+
+// WorkOf returns the versions that rely on the keys with these fingerprints, and that machines have, await or should have.
+func (r *Release) WorkOf(keys []string) (list []Authored) {
+	inForce := r.InForce()
+	for _, v := range r.Versions() {
+		if v.Promotes != 0 {
+			continue
+		}
+		work := Authored{Version: v.Mark(), Good: IsGood(v), Did: r.PartOf(v, keys)}
+		if slices.Contains(keys, v.AuthorKey()) {
+			work.Did = cmp.Or(work.Did, "published it") // a removal can have waiting orders too
+			r.AddMachinesTo(&work, v)
+		}
+		isNeeded := Find(inForce, func(other *Revision) bool { return other.Mark() == v.Mark() }) != nil
+		for _, revision := range r.Revisions {
+			if revision.Mark() == v.Mark() {
+				work.Did = cmp.Or(work.Did, r.PartOf(revision, keys))
+			} else if r.OverridesEntries(revision, v) && r.ReliesOn(revision, keys) {
+				work.Did = cmp.Or(work.Did, "signed its files of --each")
+			}
+		}
+		if (isNeeded && work.Did != "") || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
+			list = append(list, work)
+		}
+	}
+	return list
+}
+
+// GoodWorkOf returns the good revisions in use that rely on these keys, except for work that its author was never allowed to publish.
+func (r *Release) GoodWorkOf(keys []string) []*Revision {
+	return slices.DeleteFunc(r.InUse(), func(v *Revision) bool { return !IsGood(v) || !r.ReliesOn(v, keys) || !r.WasAllowed(v) })
 }

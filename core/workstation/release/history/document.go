@@ -125,6 +125,10 @@ type VersionDoc struct {
 	Scope []byte `json:"scope,omitempty"`
 	// Replaces has the numbers of the revisions to which frozen machines can return from this hotfix. It only keeps their files.
 	Replaces []int64 `json:"replaces,omitempty"`
+	// Deferred has the IDs of the selected machines that got no order because they were frozen.
+	Deferred []string `json:"deferred,omitempty"`
+	// Overrides has the IDs of the frozen machines that got an order because a person has named them.
+	Overrides []string `json:"overrides,omitempty"`
 
 	MemberFields
 }
@@ -136,6 +140,8 @@ type MemberFields struct {
 	// Aborts is the number of the bad revision whose rollout this rollback ends, or 0. The rollback then selects only the
 	// machines that may have begun that revision.
 	Aborts int64 `json:"aborts,omitempty"`
+	// Rollback is set by fleet release back. Older programs set only the two fields above, and not always.
+	Rollback bool `json:"rollback,omitempty"`
 	// Author is the key that wrote the work, if that is not the signer.
 	Author string `json:"author,omitempty"`
 	// Reach is the key that first wrote the work, if that is not the author. Its --on still limits the version.
@@ -153,6 +159,8 @@ type MemberFields struct {
 	// CopiedFrom is set if those entries are no new secrets, but copies for machines that have changed a label. It is the
 	// number of the set that has the originals.
 	CopiedFrom int64 `json:"copied_from,omitempty"`
+	// OwnFrom keeps Release.OwnEntriesFrom by machine ID, because these entries hide which set the machines had before.
+	OwnFrom map[string]int64 `json:"own_from,omitempty"`
 }
 
 // SetID names the entries of a version. It is empty if there are none.
@@ -218,6 +226,12 @@ type IndexDoc struct {
 	From int64   `json:"from,omitempty"` // the index excuses no revision with a lower number
 	// Lost has the numbers among them that no member has removed, but whose loss a member has accepted.
 	Lost []Span `json:"lost,omitempty"`
+}
+
+// Entry is what one machine gets of --each.
+type Entry struct {
+	Archive []byte `json:"archive"`
+	Digest  string `json:"digest"` // random, because a job sees it
 }
 
 // EntriesDoc has some entries of a set, sealed for the team.

@@ -3,23 +3,64 @@ package history
 import (
 	"cmp"
 	"slices"
+	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A frozen machine changes its version only by a command that names it. No document records a freeze: versions still select
-// the machine, so it stays in the release, and catches up when its label goes. Two places apply the rule. Each batch passes
-// DropFrozen, and stateOf takes the machine's present version as its target, so that a sync only repairs that version.
+// newFor is how long after its admission a machine counts as new.
+const newFor = 24 * time.Hour
 
-// IsFrozen reports whether a label keeps the machine at its version.
-func (m *Machine) IsFrozen(release string) bool {
-	return standing.Freezes(m.Labels, release) && m.Installed(release).Version != ""
+// IsSettingUp reports whether the release is a part of the machine's first set-up, which waits for no freeze and no window.
+func (r *Release) IsSettingUp(m *Machine) bool {
+	if m.Installed(r.Name).Version != "" {
+		return false
+	}
+	beganSetUp := func(o wire.OrderRecord) bool { return IsOrderOf(o, r.Name) && o.Basis != nil && o.Basis.SetUp }
+	if m.Report.Admission != nil || slices.ContainsFunc(m.Report.Orders, beganSetUp) {
+		return true
+	}
+	admitted := m.Report.AdmittedAt.Time
+	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newFor
+	cameLater := r.Exists() && admitted.UnixMilli() > r.First()
+	if len(m.Report.Has) == 0 { // a spare can lie on a shelf, and a new machine can precede the first release
+		return isNew || cameLater
+	}
+	return isNew && cameLater // the set-up has installed only some releases so far
 }
 
-// FrozenAt returns the good version that a frozen machine has, or nil.
+// IsFrozen reports whether a label keeps the machine at its version, or without one. The replacement of a frozen machine is
+// frozen from the start.
+func (r *Release) IsFrozen(m *Machine) bool {
+	return standing.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsSettingUp(m))
+}
+
+func (m *Machine) replacesFrozen() bool {
+	for key := range m.Labels {
+		if strings.HasPrefix(key, standing.FrozenAtPrefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// InheritedVersion returns the name of the version that a frozen replacement still lacks, or "".
+func (r *Release) InheritedVersion(m *Machine) string {
+	if !r.IsFrozen(m) || m.Installed(r.Name).Version != "" {
+		return ""
+	}
+	return m.Labels[standing.FrozenAtPrefix+r.Name]
+}
+
+// FrozenAt returns the good version that a frozen machine has or inherits, or nil.
 func (r *Release) FrozenAt(m *Machine) *Revision {
-	if !m.IsFrozen(r.Name) {
+	if !r.IsFrozen(m) {
 		return nil
+	}
+	if name := r.InheritedVersion(m); name != "" {
+		return Find(r.Candidates(), func(v *Revision) bool { return standing.VersionLabel(v.Version) == name && IsGood(v) && v.Selects(m) })
 	}
 	return r.GoodVersionOn(m)
 }

@@ -10,6 +10,18 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
+// Machine is a machine of the team, with what the plane says about it.
+type Machine struct {
+	// ID, Name and Labels are those that the team has signed.
+	ID, Name string
+	Labels   map[string]string
+	Report   wire.ReleaseMachine
+	Address  string // for orders; empty if this computer has none
+}
+
+// DisplayName returns the machine's name, or else its ID.
+func (m *Machine) DisplayName() string { return cmp.Or(m.Name, m.ID) }
+
 // MachinesOf returns the machines of a selection that is known to be valid.
 func (r *Release) MachinesOf(s Selection) []*Machine {
 	machines, _ := s.Choose(r.Machines)
@@ -36,35 +48,9 @@ func (m *Machine) HasLabel(label string) bool {
 	return isLabel && has && own == value
 }
 
-// LabelsOrNone accepts nil, which stands for a future machine.
-func (m *Machine) LabelsOrNone() map[string]string {
-	if m == nil {
-		return nil
-	}
-	return m.Labels
-}
-
 // HasMachineFor reports whether the name of an entry is the name or a label of a machine.
 func (r *Release) HasMachineFor(name string) bool {
 	return slices.ContainsFunc(r.Machines, func(m *Machine) bool { return m.Name == name || m.HasLabel(name) })
-}
-
-// Expire changes this command's copy of the orders for which wanted() returns true.
-func (m *Machine) Expire(wanted func(wire.OrderRecord) bool) {
-	for _, orders := range [][]wire.OrderRecord{m.Report.Orders, m.Report.Repeats} {
-		for i, o := range orders {
-			if wanted(o) {
-				orders[i].State, orders[i].Code = wire.OrderExpired, ""
-			}
-		}
-	}
-}
-
-// AssumeCancelled lets the rest of the command plan without these orders.
-func (m *Machine) AssumeCancelled(orders ...wire.OrderRecord) {
-	for _, o := range orders {
-		m.Expire(func(other wire.OrderRecord) bool { return other.ID == o.ID })
-	}
 }
 
 // IsRetired reports whether a machine belongs to no release. An expired admission will bring no machine.
@@ -77,18 +63,6 @@ func (m *Machine) IsRetired() bool {
 func IsOrderOf(o wire.OrderRecord, release string) bool {
 	return o.Release != nil && o.Release.Name == release
 }
-
-// Machine is a machine of the team, with what the plane says about it.
-type Machine struct {
-	// ID, Name and Labels are those that the team has signed.
-	ID, Name string
-	Labels   map[string]string
-	Report   wire.ReleaseMachine
-	Address  string // for orders; empty if this computer has none
-}
-
-// DisplayName returns the machine's name, or else its ID.
-func (m *Machine) DisplayName() string { return cmp.Or(m.Name, m.ID) }
 
 // hasOwnName reports whether the machine has chosen its name, and no person has confirmed it.
 func (m *Machine) hasOwnName() bool { return m.Labels[naming.UnconfirmedLabel] == naming.OwnName }
@@ -133,4 +107,22 @@ func (r *Release) MachineNamed(name string) *Machine {
 		return r.Machines[i]
 	}
 	return nil
+}
+
+// WithOutdated returns a copy of the machine, in which fleet has cancelled the orders for which outdated() returns true.
+func (m *Machine) WithOutdated(outdated func(wire.OrderRecord) bool) *Machine {
+	cancel := func(orders []wire.OrderRecord) []wire.OrderRecord {
+		orders = slices.Clone(orders)
+		for i, o := range orders {
+			if outdated(o) {
+				orders[i].State = wire.OrderCancelled
+				orders[i].Code = wire.OrderOutdated
+			}
+		}
+		return orders
+	}
+	after := *m
+	after.Report.Orders = cancel(m.Report.Orders)
+	after.Report.Repeats = cancel(m.Report.Repeats)
+	return &after
 }

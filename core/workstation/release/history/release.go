@@ -24,6 +24,7 @@ type Release struct {
 	Gaps          []Gap    // the latest first
 	HasRings      bool     // the team is upgraded
 	PlaneHasRings bool     // see wire.FeatureRings
+	PlaneHasBases bool     // see wire.FeatureBases
 	Rights        Rights
 	Machines      []*Machine // all of the team, sorted by name
 }
@@ -252,4 +253,34 @@ var ErrNoTeamKey = errors.New("cannot read the release without the team's key")
 // HasCheck reports whether the version is readable and has --verify.
 func (v *Revision) HasCheck() bool {
 	return v.Content != nil && v.Content.Work.Phases != nil && v.Content.Work.Phases.Verify != nil
+}
+
+// IsRollback reports whether fleet release back has published the revision.
+func (v *Revision) IsRollback() bool { return v.Rollback || v.TakesBack != 0 || v.Aborts != 0 }
+
+// NewRevision returns the next revision of the chain. The caller adds its team, submitter and scope, and stores it.
+func (r *Release) NewRevision(version, signer string, work *Body, now time.Time) (v *Revision, err error) {
+	v = &Revision{Signer: signer, Content: work}
+	v.Header = Header{Kind: KindPrefix + KindVersion, Release: r.Name, Number: r.NextNumber(now)}
+	v.Version = version
+	v.First = v.Number
+	if r.Exists() {
+		v.First = r.First()
+	}
+	if good := r.LastGood(); good != nil {
+		v.LastGood = good.Number
+	}
+	for _, earlier := range r.Revisions[:min(len(r.Revisions), KeptRevisions)] {
+		if earlier.HasEnded() {
+			v.Ended = append(v.Ended, earlier.Number)
+		}
+	}
+	if r.HasRings {
+		v.Rings = true
+		v.Previous = r.Head()
+	}
+	v.MaxFailed = work.Pacing.MaxFailed
+	work.Work.Release = new(v.Mark())
+	v.Selects, err = work.Machines.Matcher()
+	return v, err
 }

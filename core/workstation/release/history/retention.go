@@ -237,3 +237,42 @@ func (r *Release) IsWrittenBy(o Object, fingerprint string) bool {
 	uploader := r.Revision(o.Number)
 	return uploader != nil && uploader.Signer == fingerprint
 }
+
+// Pruning says which revisions stay in the depot.
+type Pruning struct {
+	WithFiles, Documents []*Revision
+	NeedsIndex           bool // documents go that only an index excuses
+}
+
+// PlanPruning keeps the files of this many good versions. In a team with rings, a job removes no revision, because that needs
+// an index. "allowed" is false if earlier versions may be needed again.
+func (r *Release) PlanPruning(good int, byMember bool) (p Pruning, allowed bool) {
+	floor := r.Revision(r.Floor())
+	isDoubtful := floor != nil && (!IsGood(floor) || (floor.Only && r.Rights.WasNarrowed(floor.Signer)))
+	if isDoubtful || !r.IsComplete() {
+		return p, false
+	}
+	p.WithFiles = r.Needed(good)
+	p.Documents = p.WithFiles
+	if r.HasRings && r.Exists() {
+		p.Documents = r.NeededRevisions(p.WithFiles)
+		p.NeedsIndex = byMember && len(r.Revisions)-len(p.Documents) >= RevisionsPerIndex
+		if !p.NeedsIndex {
+			p.Documents = r.Revisions
+		}
+	}
+	return p, true
+}
+
+// GoodToKeep returns how many good versions keep their files. The depot's usage can be nil.
+func (r *Release) GoodToKeep(usage *depot.Usage) int {
+	if r.HasRings && !r.IsCrowded(usage) {
+		return MostGood
+	}
+	return FewestGood
+}
+
+// HasOldDocuments reports whether pruning is worth an index.
+func (r *Release) HasOldDocuments() bool {
+	return r.HasRings && r.IsComplete() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
+}

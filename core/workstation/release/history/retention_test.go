@@ -2,11 +2,13 @@ package history_test
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -126,4 +128,102 @@ func TestDeadMachineKeepsOnlyItsOwnEntries(t *testing.T) { // R53
 	if got := r.Unneeded(r.Needed(history.FewestGood), r.Revisions); !slices.Equal(got, want) {
 		t.Errorf("these objects go: %v", got)
 	}
+}
+
+func TestWhichVersionsKeepFiles(t *testing.T) { // R53
+	question := func(r *history.Release) []int64 { return numbers(r.Needed(0)) }
+	ask(t, "v1 good role=kiosk;v2 good role=kiosk,ring=beta;v3 good role=kiosk;v4 good role=kiosk", question, map[string]row{
+		"the last two":                    want("[4 3]"),
+		"a failure is no rollback target": want("[4 2 1]", state(3, history.Failed)),
+		"only rings keep that of a pilot": want("[4 1]", state(3, history.Failed), oldTeam),
+		"an old version is for all rings": want("[4 2]", state(3, history.Failed), oldTeam, withoutRings(2)),
+		"each machine has its own":        want("[4 2 1]", state(3, history.Failed), selects(4, "")),
+		"an open order":                   want("[4 3 1]", ordered(1)),
+		"other orders":                    want("[4 3]", ordered(1, expired), ordered(1, ofNoRelease), ordered(1, ofOtherRelease)),
+		"an unreadable ring":              want("[4 3 2]", damaged(2)),
+		"a promoted version":              want("[4 3 1]", func(r *history.Release) { r.Revision(4).Base = r.Revision(1) }),
+	})
+}
+
+func TestVersionThatMayBeGoodKeepsFiles(t *testing.T) { // R53
+	question := func(r *history.Release) []int64 { return numbers(r.Needed(2)) }
+	ask(t, "v1 unproven role=kiosk;v2 good role=kiosk", question, map[string]row{
+		"no success":            want("[2]"),
+		"no batch":              want("[2]", forgotten(1)),
+		"an unverified success": want("[2 1]", edit(1, func(v *history.Revision) { v.Batch.Counts.Succeeded = 1 })),
+		"a failure after it":    want("[2]", edit(1, func(v *history.Revision) { v.Batch.Counts.Succeeded = 1 }), state(1, history.Failed)),
+		"undecided":             want("[2 1]", state(1, history.Undecided)),
+	})
+}
+
+func TestWhichSetsStay(t *testing.T) { // R53
+	question := func(r *history.Release) []int64 { return slices.Sorted(maps.Keys(r.NeededSets(r.Revisions[1:2]))) }
+	ask(t, "v0 good role=kiosk entries;v1 good ring=beta each;v1 good role=kiosk entries;v2 good role=kiosk each;v3 good role=kiosk each;v4 failed role=kiosk each", question, map[string]row{
+		"those of each ring, and later ones": want("[2 3 5 6]"),
+		"a failed ring":                      want("[5 6]", state(2, history.Failed)),
+		"an old team":                        want("[5]", oldTeam),
+		"a removed release":                  want("[5]", removal(6)),
+		"an old version without entries":     want("[5 6]", withoutRings(2), edit(2, func(v *history.Revision) { v.Entries = 0 })),
+	})
+}
+
+func TestWhenDocumentsGo(t *testing.T) { // R53
+	question := func(r *history.Release) string {
+		p, allowed := r.PlanPruning(2, true)
+		byJob, _ := r.PlanPruning(2, false)
+		return fmt.Sprint(allowed, len(p.Documents), len(byJob.Documents), r.HasOldDocuments())
+	}
+	ask(t, "v1 good role=kiosk;v2 good role=kiosk"+strings.Repeat(";v3 good role=kiosk;v4 good role=kiosk", 25), question, map[string]row{
+		"the latest stay":                       want("true 40 52 true"),
+		"too few would go":                      want("true 45 45 false", func(r *history.Release) { r.Revisions = r.Revisions[:45] }),
+		"a set in use":                          want("true 41 52 true", edit(1, func(v *history.Revision) { v.Entries = 1 }), edit(2, func(v *history.Revision) { v.Entries = 1 })),
+		"one that an old version has inherited": want("true 42 52 true", edit(1, func(v *history.Revision) { v.Entries = 1 }), edit(2, func(v *history.Revision) { v.Entries = 1 }), withoutRings(2)),
+		"an accepted loss":                      want("true 41 52 true", edit(1, func(v *history.Revision) { v.Lost = []int64{9} })),
+		"the end of earlier versions":           want("true 41 52 true", edit(2, func(v *history.Revision) { v.Only = true })),
+		"the rollback of an installed version":  want("true 42 52 true", has(1), edit(2, func(v *history.Revision) { v.TakesBack = 1 })),
+		"an old team":                           want("true 2 2 false", oldTeam),
+		"a removed release":                     want("true 1 1 true", removal(52)),
+		"a gap":                                 want("false 0 0 false", gap(99)),
+		"a narrowed key has ended the rings":    want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only = true }), signedBy(2, "demoted")),
+		"an undecided version has":              want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only, v.Proved = true, true }), state(2, history.Undecided)),
+	})
+}
+
+func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
+	onePiece := edit(1, func(v *history.Revision) {
+		v.Files = 1
+		v.Content.Files = new(depot.KeptFiles)
+		v.Content.Files.MACs = slices.Grow(v.Content.Files.MACs, 1)[:1]
+	})
+	onePart := edit(1, func(v *history.Revision) { v.Entries, v.EntryParts = 1, 1 })
+	question := func(r *history.Release) string { return historytest.CodeOf(r.CheckFiles(r.Latest())) }
+	ask(t, "v1 good role=kiosk", question, map[string]row{
+		"it has none":           want(""),
+		"its piece is there":    want("", onePiece, stores(history.KindFiles, 1, "")),
+		"it is gone":            want("files_gone", onePiece),
+		"its entries are there": want("", onePart, stores(history.KindEntries, 1, "")),
+		"they are gone":         want("files_gone", onePart, stores(history.KindCopies, 1, "")),
+	})
+}
+
+func TestWhichObjectsJobRemoves(t *testing.T) { // R53
+	ignores := func(kind string, number int64) change {
+		return func(r *history.Release) { r.Ignored = append(r.Ignored, history.Object{Kind: kind, Number: number}) }
+	}
+	question := func(r *history.Release) []bool {
+		var own []bool
+		for _, o := range r.Unneeded(r.Revisions[:1], r.Revisions) {
+			own = append(own, r.IsWrittenBy(o, "job"))
+		}
+		return own
+	}
+	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
+		"a member's files":                 want("[false]", stores(history.KindFiles, 1, "")),
+		"its own":                          want("[true]", stores(history.KindFiles, 1, ""), signedBy(1, "job")),
+		"those of a rollback, and a patch": want("[]", stores(history.KindFiles, 1, ""), stores(history.KindFiles, 2, ""), edit(2, func(v *history.Revision) { v.Files = 1 })),
+		"an abandoned upload":              want("[false]", stores(history.KindFiles, 9, ""), ignores(history.KindVerdict, 9), ignores(history.KindVersion, 8)),
+		"one of an unknown key":            want("[]", stores(history.KindFiles, 9, ""), ignores(history.KindVersion, 9)),
+		"an unread version, and an index":  want("[]", stores(history.KindVersion, 9, ""), stores(history.KindIndex, 1, "")),
+		"the indexes before a removal":     want("[false]", stores(history.KindIndex, 1, ""), stores(history.KindIndex, 9, ""), removal(2)),
+	})
 }

@@ -18,11 +18,14 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 	if m != nil {
 		has = m.Installed(r.Name)
 	}
+	inherits := m != nil && r.InheritedVersion(m) != ""
 	for _, other := range r.Revisions {
 		if other.Removes() {
 			break
 		}
-		if other.suppliesEntries(v, has) {
+		// The replacement of a frozen machine gets an earlier version, but no earlier secret.
+		isCurrent := inherits && other.Entries > v.Entries && IsGood(other) && other.Selects(m)
+		if isCurrent || other.suppliesEntries(v, has) {
 			sources = append(sources, other)
 		}
 	}
@@ -66,4 +69,44 @@ func (r *Release) OriginOf(set int64) int64 {
 		return v.CopiedFrom
 	}
 	return set
+}
+
+// Retires reports whether the --each of a version has replaced an earlier set for a machine, which can be nil. That is so if the
+// version is for the whole ring of that set. In any other ring, a machine keeps its entry until it has got a later one.
+func (r *Release) Retires(v *Revision, set int64, m *Machine) bool {
+	set = r.OriginOf(set)
+	if set >= v.Entries {
+		return false
+	}
+	earlier := r.Revision(set)
+	hasRing := earlier != nil && !earlier.NewEntries
+	if hasRing && r.coversRingOf(v, earlier) {
+		return true
+	}
+	selects := m != nil && v.Content != nil && v.Selects(m)
+	return selects && (!hasRing || r.OriginOf(m.Installed(r.Name).Entry) >= v.Entries)
+}
+
+func (r *Release) coversRingOf(v, earlier *Revision) bool {
+	if r.ringKey(v) == r.ringKey(earlier) {
+		return true
+	}
+	return v.Content != nil && earlier.Content != nil && r.reachesAll(v) && earlier.Selection().IsCoveredBy(v.Selection().Parts())
+}
+
+// OwnEntriesFrom returns the number of the first set whose entry with the machine's name can be current. A machine that has got
+// its entry from a good version does not return to an earlier entry of its own, even if it leaves that version's ring.
+func (r *Release) OwnEntriesFrom(m *Machine) (number int64) {
+	if held := r.Revision(m.Installed(r.Name).Entry); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntries(held) == nil {
+		number = held.Number
+	}
+	for _, v := range r.Revisions {
+		number = max(number, v.OwnFrom[m.ID])
+	}
+	return number
+}
+
+// AcceptsEntries reports whether the entries and copies that a key has added to a set count.
+func (r *Release) AcceptsEntries(set SetID, signer string) bool {
+	return r.TrustOf(signer) == Full || (signer == set.EntriesBy && r.Rights.MayAddEntries(signer, r.Name))
 }

@@ -1,8 +1,11 @@
 package history_test
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -91,5 +94,36 @@ func TestUnsignedRoundBringsNoEarlierVersionBack(t *testing.T) { // R53
 	historytest.AddMachine(r, "kiosk", 2)
 	if got := r.Judge(r.Latest(), history.Evidence{Batch: &wire.Batch{State: wire.BatchActive, Round: 1}, Orders: 1}); got.State != history.Undecided {
 		t.Errorf("the version is %s", got.State)
+	}
+}
+
+func TestWhichBatchesAreRead(t *testing.T) { // R53
+	question := func(r *history.Release) []int64 {
+		r.Revision(4).Scope = nil
+		return numbers(slices.Collect(r.EachUnsettled))
+	}
+	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v3 good role=kiosk;v3 good role=kiosk entries", question, map[string]row{
+		"two good ones":     want("[3 2]"),
+		"an unproven one":   want("[3 2 1]", state(1, history.Unproven)),
+		"an undecided one":  want("[3 2 1]", state(1, history.Undecided)),
+		"one without rings": want("[3 2 1]", withoutRings(1)),
+	})
+}
+
+func TestLatestVerdictCounts(t *testing.T) { // R53
+	for _, key := range []string{"member", "job"} {
+		r := historytest.Plain("v1 good " + key)
+		add := func(number, at int64, state string) {
+			doc := history.VerdictDoc{Header: history.Header{Number: number}, State: state, At: time.Unix(at, 0)}
+			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: doc, Signer: key})
+		}
+		add(1, 2, history.Good)
+		add(1, 3, history.Failed)
+		add(1, 1, history.Cancelled)
+		add(1, 4, "unknown")
+		add(9, 5, history.Good)
+		if got := cmp.Or(r.Latest().Claim, r.Latest().Verdict).Doc.State; got != history.Failed {
+			t.Errorf("%s: got %s", key, got)
+		}
 	}
 }

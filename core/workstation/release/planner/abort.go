@@ -121,7 +121,7 @@ func ToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
 	})
 }
 
-// DoubtSecondRollback returns Plan.Doubt if machines have just returned to the good version that they would now leave.
+// DoubtSecondRollback returns a doubt if machines have just returned to the good version that they would now leave.
 func DoubtSecondRollback(r *history.Release, rollback Rollback) string {
 	if !history.IsGood(rollback.From) {
 		return ""

@@ -1,6 +1,8 @@
 package planner
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,13 +18,13 @@ func TestMachineKeepsLostVersion(t *testing.T) { // R53
 		if v := r.Latest(); v.State == history.Failed {
 			v.Number = 30
 		}
-		plan, err := PlanSync(r, Request{Failed: true}, historytest.Now)
-		if err != nil || len(plan.Deliveries) != 1 || strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(PlanDepartures(r, Request{})) > 0 {
+		plan, err := New(r, Request{Failed: true}).Sync()
+		if err != nil || len(plan.Deliveries) != 1 || strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, Request{}).Affected()) > 0 {
 			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
 		}
 		for _, m := range plan.Concerned {
-			if m.Machine == pilot && (m.State != standing.Ahead || remedyFor(r, m) != "") {
-				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, remedyFor(r, m))
+			if m.Machine == pilot && (m.State != standing.Ahead || New(r, Request{}).remedyFor(m) != "") {
+				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, New(r, Request{}).remedyFor(m))
 			}
 		}
 	}
@@ -99,4 +101,76 @@ func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
 			t.Errorf("with the entry %d, the remedy is %q", reported, got)
 		}
 	}
+}
+
+func TestLostRollbackIsNamed(t *testing.T) { // R53
+	question := func(tm *team) string {
+		sum, _ := Summarize(tm.r)
+		if sum.LostBack == nil {
+			return ""
+		}
+		return fmt.Sprint(sum.LostBack.Machines, len(sum.LostBack.Repeats))
+	}
+	ask(t, "publish v1; install; publish v2; install; ", question, stories{
+		"of one machine":           {"back a; install; set 3 lost", "[a] 2"},
+		"of the ring":              {"back; install; set 3 lost", "[a b c] 1"},
+		"of two rings":             {"publish v3 c; install; publish v1; install; set 4 lost", "[a b] 1"},
+		"it has no target":         {"back a; install; set 3 lost; set 1 held", "[a] 0"},
+		"an order follows":         {"back a; install; set 3 lost; publish v3", ""},
+		"the same version again":   {"publish v2 b; install; publish v2 a b; install; set 4 lost", ""},
+		"a failed version again":   {"set 1 failed; publish v1 a; install; set 3 lost", ""},
+		"a pilot's version":        {"publish v3 b; install; publish v3 a; install; set 4 lost", ""},
+		"after a rollback":         {"back; install; publish v2 a; install; set 4 lost", ""},
+		"a machine is only behind": {"publish v3; install a; expired", ""},
+	})
+}
+
+func TestLostPromotionIsSuspected(t *testing.T) { // R53
+	question := func(tm *team) bool {
+		sum, _ := Summarize(tm.r)
+		return slices.ContainsFunc(sum.Machines, func(m MachineSummary) bool { return m.MayLackPromotion })
+	}
+	ask(t, "publish v1; install; publish v2 b; install; promote v2; install; ", question, stories{
+		"it is lost":             {"set 3 lost", "true"},
+		"something else is":      {"publish v3; set 4 lost", "false"},
+		"nothing is":             {"set 3 failed", "false"},
+		"the version has failed": {"set 3 lost; set 2 failed", "false"},
+		"it was published again": {"set 3 lost; publish v2 c", "false"},
+	})
+}
+
+func TestLostEachIsNamed(t *testing.T) { // R53
+	question := func(tm *team) []string {
+		sum, _ := Summarize(tm.r)
+		return sum.LostEach
+	}
+	ask(t, "publish v1; install; publish v2 a --each=a:1; install; ", question, stories{
+		"nothing is lost":             {"", "[]"},
+		"the first entries":           {"set 2 lost", "[a]"},
+		"a new version is on its way": {"set 2 lost; publish v4 --each=a:2", "[]"},
+	})
+}
+
+func TestMachineWithLostVersion(t *testing.T) { // R53
+	stories{
+		"needs its entries again":     {"publish v1 a --each=a:1; install; set 1 lost; publish v2 a", "error release_missing"},
+		"and gets them":               {"publish v1 a --each=a:1; install; set 1 lost; publish v2 a --each=a:2", "a v2 2"},
+		"had none":                    {"publish v1 a; install; set 1 lost; publish v2 a", "a v2"},
+		"is sick":                     {"publish v1 a; install; set 1 lost; crash; ls a", "unhealthy, target none, keeps a version that the depot has lost"},
+		"has a stopped check":         {"publish v1 a; install; set 1 lost; stop-check a; ls a", "unhealthy, target none, its check has stopped"},
+		"stays beside another ring":   {"publish v1 a; install; set 1 lost; publish v2 b; ls a", "ahead, target none, keeps a version that the depot has lost"},
+		"leaves with --only":          {"publish v1 a; install; set 1 lost; publish v2 b --only; install; sync", "a leaves"},
+		"catches up with a later one": {"publish v1 a; install; set 1 lost; publish v2; install b; expired a; sync", "a v2"},
+		"fails a later one":           {"publish v1; install; publish v2 a; install; set 2 lost; publish v3 a; fail; ls a", "failed, target v1, v3 ended with exit code 1"},
+	}.check(t, "")
+}
+
+func TestLostEntryIsGivenAgain(t *testing.T) { // R53
+	stories{
+		"it needs attention":       {"ls", "a: each"},
+		"for its next version":     {"again a --each=a:3; ls", ""},
+		"also while frozen":        {"label a fleet.freeze=all; again a --each=a:3; ls", ""},
+		"not by another machine's": {"again b --each=b:3; ls", "a: each"},
+		"by a new version":         {"publish v3 --each=site=x:3; install b c; expired; ls", "a: sync"},
+	}.check(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; publish v2 a --each=a:2; install; set 2 lost; ")
 }

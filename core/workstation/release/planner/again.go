@@ -42,23 +42,14 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.DisplayName(), view.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("to return it to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
-		if !state.Lost && state.current() == nil && m.IsFrozen(r.Name) {
+		if state.frozen && state.Has.Version == "" && r.FrozenAt(m) == nil {
+			return nil, errFrozenEmpty(r, m)
+		}
+		if state.frozen && state.Has.Version != "" && !state.Lost && state.current() == nil {
 			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), view.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again, and name the machine"))
 		}
 		chosen = append(chosen, state)
 	}
 	return chosen, nil
-}
-
-// lacksEntry reports whether a member has replaced the entry with which a machine has installed its version.
-func lacksEntry(r *history.Release, m *history.Machine) bool {
-	has := m.Installed(r.Name)
-	installed := r.Revision(has.Number)
-	if !m.Report.Rings || installed == nil || installed.Entries == 0 {
-		return false
-	}
-	return history.Find(r.Revisions, func(v *history.Revision) bool {
-		return v.NewEntries && v.Entries > max(has.Entry, installed.Entries) && v.Selects(m)
-	}) != nil
 }

@@ -19,6 +19,8 @@ type Rollback struct {
 	From  *history.Revision
 	Typed history.Selection // see delivery
 	Exact bool              // the person has named the version
+
+	aborts int64 // see history.MemberFields
 }
 
 // ChooseRollback decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines

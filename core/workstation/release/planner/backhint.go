@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -75,7 +76,7 @@ func typable(r *history.Release, ring history.Selection, machines []*history.Mac
 }
 
 // failsCheck reports whether the check of the version that the machine has runs and fails.
-func (s MachineState) failsCheck() bool { return s.Has.Unhealthy && !s.Has.CheckStopped }
+func (s MachineState) failsCheck() bool { return standing.FailsCheck(s.Has) }
 
 // failsAtTarget reports whether the machine has the version that it should have, and fails that version's check.
 func (s MachineState) failsAtTarget() bool {

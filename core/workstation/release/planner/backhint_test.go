@@ -98,3 +98,42 @@ func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 		t.Errorf("want a failed machine with a rollback, got %+v, %v", sum.Machines, err)
 	}
 }
+
+func TestRollbackHintOfLatestVersion(t *testing.T) { // R53
+	question := func(tm *team) []string {
+		if hint := hintBack(tm.r, tm.r.Latest()); hint != nil {
+			return hint.Args
+		}
+		return nil
+	}
+	ask(t, "publish v1; install; publish v2; install; ", question, stories{
+		"a ring":            {"", "[till -l role=kiosk]"},
+		"an old team":       {"old-team", "[till]"},
+		"an old plane":      {"old-plane", "[till]"},
+		"a trial":           {"publish v3", "[]"},
+		"a damaged version": {"set 2 damaged", "[]"},
+		"two selections":    {"label d role- site-; label a site=y; label b site=z; publish v3 site=y; install; promote v3 site=z; install", "[till --all --except c]"},
+	})
+}
+
+func TestRollbackChoosesItsVersion(t *testing.T) { // R53
+	stories{
+		"past a failed version":               {"publish v3 a; fail; publish v4 a; install; back", "a v2"},
+		"past another machine's rollback":     {"back b; install; publish v3 a; install; back", "a v2"},
+		"not past an undecided one":           {"publish v3 a; install; publish v4; install; set 3 undecided; back", "error release_undecided"},
+		"none before the first of a ring":     {"label d role-; publish v3 d; install; back", "error not_found"},
+		"from a held rollback":                {"publish v3; install; back; install; set 4 held; back a", "a v2"},
+		"from a damaged version":              {"set 2 damaged; back", "a v1; b v1; c v1"},
+		"a failure beside a sick version":     {"crash b; publish v3 a; fail; back", "aborts v3; a v2"},
+		"a held version beside a sick one":    {"crash b; publish v3 a; install; set 3 held; back", "a v2"},
+		"a sick rollback is no suspect":       {"back b; install; crash b; publish v3 a; install; back", "a v2"},
+		"nor a first trial":                   {"label d role-; publish v3 d; install; set 3 unproven; crash d; publish v4 a; install; back", "a v2"},
+		"nor a machine that is behind":        {"publish v3 b c; install c; crash b; publish v4 a; install; back", "a v2"},
+		"one of two is sick":                  {"publish v3; fail c; crash a; back a b", "a v1; b v1"},
+		"a sick machine has failed too":       {"publish v3; fail a; crash a; back a", "aborts v3; a v2"},
+		"a failed promotion spares the pilot": {"publish v3 a; install; promote v3 b; fail; back", "aborts v3; b v2"},
+		"an unproven rollback is repeated":    {"back a --window=sun; back --window=any", "a v1"},
+		"a held one is not hurried":           {"back --window=sun; install a; set 3 held; back b --window=any", "b v1"},
+		"a machine outside it is not":         {"back a b --window=sun; install a; back --window=any", "hurries; b v1"},
+	}.check(t, "publish v1; install; publish v2; install; ")
+}

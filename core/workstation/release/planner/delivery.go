@@ -21,6 +21,7 @@ type Delivery struct {
 	Repeats bool
 	// Typed is the selection that a person has given. A machine that it names gets its order in spite of a freeze.
 	Typed history.Selection
+	again *history.Selection // see Request.Again
 
 	Options
 	FromDraft       bool // the command line has the files of the version
@@ -114,4 +115,17 @@ func (d *Delivery) TakeOptions(draft Publication, typed orderspec.Work) {
 	d.Content.Work.Life = typed.Life
 	d.Options = draft.Options
 	d.Typed = draft.Machines
+}
+
+// Ring tells the plane what it needs for its page of releases.
+func (d *Delivery) Ring() *wire.ReleaseRing {
+	v := d.Version
+	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.Repeats}
+	if v.Promotes != 0 {
+		ring.Promotion = v.Number
+	}
+	for _, part := range d.Content.Machines.Parts() {
+		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{Selector: part.Selector, Names: part.Names, Except: part.Except})
+	}
+	return ring
 }

@@ -1,9 +1,44 @@
-// Package planner decides what each machine gets of a release. It reads and writes nothing.
+// Package planner decides what each machine gets of a release. It takes the history with the time at which it was read, and
+// the machines with their signed labels and open orders. It does no I/O; entries come through the interface Sets.
 //
-// # What a machine gets
+// # Invariant (R53)
 //
-// A machine should have the latest good version that selects it (rings.go). With that version it gets the latest entry for
-// its name or for one of its labels, from the sets that the version may use (entrychoice.go, entrylabels.go). If the version
-// has entries and the machine has none, the machine gets no order. A frozen machine keeps its version, if it has one
-// (freeze.go). An unconfirmed machine is not selected by its name, and gets no version that has secrets (obstacle.go).
+// A decision follows from stored facts: documents, labels, and the basis that the plane keeps with each order. After an
+// interrupted command, any sync therefore decides as that command would have, and a second sync finds nothing to do.
+// Summarize and Diagnose ask the same code, so fleet shows what a sync would do. Only the first batch of a revision needs
+// its own command again (Unsent).
+//
+// # Rules
+//
+// Planner.Decide leaves a machine alone while its labels are Disputed. Otherwise it cancels a waiting order by the first
+// row that fits (outdated.go):
+//
+//	Fact                                                                Reason
+//	its version no longer selects the machine                           NotSelected
+//	a member has cancelled that version, or taken it back               VersionCancelled
+//	it changes a frozen machine, and is not a hotfix                    Frozen
+//	the machine has lost the label of its entry                         ForeignEntry
+//	the command has --again                                             Asked
+//	--again --each has replaced its entry, or a version has dropped it  ReplacedEntry
+//	the machine's window has changed since it was signed                OtherWindow
+//	a member has become the version's author                            OtherAuthor
+//
+// It then adds the orders that the machine lacks (decide.go). It repeats a failed order only on request.
+//
+//	Fact                                                       Order                   Reason
+//	no version selects the machine                             forget the release      NotSelected
+//	it lacks the latest good version that selects it           that version            Behind
+//	it replaces a frozen machine, and has no version           the frozen version      Behind
+//	the command has --again, or --failed after a repair        its version once more   Asked
+//	it lacks a replaced entry, or that of its new label        its version once more   ReplacedEntry
+//	its check has stopped, or is about to                      the check               CheckStopped, OtherAuthor
+//	an expiry or a label has kept it from an unproven version  a round of that batch   Missed
+//	its hotfix is outdated                                     that hotfix             Hotfix
+//
+// Publishing, promoting, retrying and taking back choose their own machines (publish.go, promote.go, retry.go, back.go).
+// Every command ends in a Delivery, and three rules apply to each:
+//
+//  1. A machine gets only the current entry of its name or its present labels, or else no order (entrychoice.go, moves.go).
+//  2. A freeze and a window hold, except in a first set-up. The preview names each override (freeze.go).
+//  3. The order of a version that is unhealthy everywhere waits, unless it is urgent or a repair (health.go).
 package planner

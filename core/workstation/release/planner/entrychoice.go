@@ -2,12 +2,23 @@ package planner
 
 import (
 	"cmp"
+	"slices"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 )
+
+// Query asks a set for the entry with a name, or else for the entry of one of the labels. Either can be empty.
+type Query struct {
+	Name   string
+	Labels map[string]string
+}
+
+// TakeEntry looks in one set. It keeps the entry that it has found last, and returns orderspec.CodeNoEntry if there is none.
+type TakeEntry func(source *history.Revision, q Query) error
 
 // setUse says what the search for a machine's entry does with one set.
 type setUse int
@@ -17,22 +28,35 @@ const (
 	skipSet                      // go on with the next set
 	skipOutOfReach               // likewise, and name this cause if no set has an entry
 	supersedeSet                 // take an earlier entry, but send it with this set's number, because the machine refuses a lower number
+	endSearch                    // the machine has no entry, because all earlier ones were replaced
 	stopAtHeldSet                // the machine gets no order
 )
 
-// decideSetUse judges one result of SetsFor.
-func decideSetUse(r *history.Release, source, installing *history.Revision, m *history.Machine) setUse {
-	forOthers := m != nil && source.NewEntries && !source.Selects(m)
-	outOfReach := m != nil && !r.Rights.Reaches(source.EntriesBy, m.Address)
-	isFallback := source.Entries < installing.Entries
+// entrySearch finds the entry that one name gets with one version.
+type entrySearch struct {
+	r          *history.Release
+	installing *history.Revision
+	name       string
+	m          *history.Machine    // nil for a label, or for a future machine
+	sources    []*history.Revision // see history.Release.SetsFor
+	take       TakeEntry
+}
+
+// use judges one of the sources.
+func (s entrySearch) use(source *history.Revision) setUse {
+	r, m := s.r, s.m
+	isFallback := source.Entries < s.installing.Entries
 	isPruned := len(r.ObjectsOf(history.KindEntries, source.Entries)) == 0
 	isHeld := r.CheckEntries(source) != nil
+	isOver := (s.isRetired(source) && !s.keepsOwn(source)) || (isFallback && (isHeld || isPruned))
 	switch {
-	case forOthers:
+	case m != nil && source.NewEntries && !source.Selects(m):
 		return skipSet
-	case outOfReach: // a key with --on must not bring files to other machines
+	case m != nil && !r.Rights.Reaches(source.EntriesBy, m.Address): // a key with --on must not bring files to other machines
 		return skipOutOfReach
-	case isFallback && (isHeld || isPruned): // an old set must not stop a version that has a later set
+	case isOver && source.NewEntries && source.CopiedFrom == 0 && source.Content != nil: // it has replaced a secret that may have leaked
+		return endSearch
+	case isOver:
 		return skipSet
 	case isHeld && !r.Rights.WasFull(source.EntriesBy): // a removed job must not block the rollback of its version
 		return supersedeSet
@@ -42,48 +66,87 @@ func decideSetUse(r *history.Release, source, installing *history.Revision, m *h
 	return readSet
 }
 
-// takeEntry looks for a machine's entry in one set, by its name and by these labels. It keeps the entry that it has found last.
-type takeEntry func(source *history.Revision, labels map[string]string) error
+// isRetired reports whether the --each of a later version among the sources has replaced a set.
+func (s entrySearch) isRetired(source *history.Revision) bool {
+	return slices.ContainsFunc(s.sources, func(later *history.Revision) bool {
+		owner := cmp.Or(s.r.Revision(later.Entries), later)
+		counts := later == s.installing || history.IsGood(later)
+		if later.NewEntries || !counts || !s.r.Retires(owner, source.Entries, s.m) {
+			return false
+		}
+		return s.r.Rights.WasFull(later.EntriesBy) || s.r.CheckEntries(later) == nil
+	})
+}
 
-// FindEntry calls take() with the sets of SetsFor, until one has the machine's entry. It returns the number of that entry.
-func FindEntry(r *history.Release, v *history.Revision, m *history.Machine, take takeEntry) (number int64, missing error) {
-	sources := r.SetsFor(v, m)
-	for i, revision := range sources {
-		switch decideSetUse(r, revision, v, m) {
+// keepsOwn reports whether a rollback may repeat the machine's own entry of a retired set, because the machine never got another.
+func (s entrySearch) keepsOwn(source *history.Revision) bool {
+	return s.m != nil && s.installing.IsRollback() && s.m.Installed(s.r.Name).Entry == source.Entries
+}
+
+func (s entrySearch) query(source *history.Revision) Query {
+	if s.m == nil || s.isRetired(source) {
+		return Query{Name: s.name}
+	}
+	if s.r.OriginOf(source.Entries) < s.r.OwnEntriesFrom(s.m) {
+		return Query{Labels: s.m.Labels}
+	}
+	return Query{s.name, s.m.Labels}
+}
+
+// FindEntry calls take() with the sets that are current for a machine, until one has its entry. It returns the number that the
+// entry has in an order. m is nil if the name is that of a label, or of a future machine.
+func FindEntry(r *history.Release, v *history.Revision, name string, m *history.Machine, take TakeEntry) (number int64, missing error) {
+	s := entrySearch{r, v, name, m, r.SetsFor(v, m), take}
+	for i, source := range s.sources {
+		if m != nil && source.NewEntries && source.Content != nil && source.Selects(m) {
+			number = max(number, source.Entries) // otherwise the machine would seem to lack this revision for ever
+		}
+		switch s.use(source) {
 		case skipSet:
 		case skipOutOfReach:
 			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
-				WithSteps(remedy.Fix("to give it an entry", "release", "sync", r.Name, "--again", m.DisplayName(), "--each", "DIR").WithPlaceholder())
+				WithSteps(againWithEach("to give it an entry", r, name))
 		case supersedeSet:
-			number = max(number, revision.Entries)
+			number = max(number, source.Entries)
+		case endSearch:
+			return 0, cmp.Or(missing, errNoCurrentEntry(r, name))
 		case stopAtHeldSet:
-			return 0, r.CheckEntries(revision)
+			return 0, r.CheckEntries(source)
 		case readSet:
-			err := take(revision, m.LabelsOrNone())
-			if err == nil && revision.CopiedFrom != 0 {
-				err = preferLaterEntry(r, v, m, sources[i:], take)
+			err := take(source, s.query(source))
+			if err == nil && source.CopiedFrom != 0 {
+				err = s.preferLaterEntry(s.sources[i:])
 			}
-			if err == nil && revision.NewEntries {
-				err = preferOwnEntry(r, v, m, sources[i:], take)
+			if err == nil && source.NewEntries {
+				err = s.preferOwnEntry(s.sources[i:])
 			}
 			if fault.CodeOf(err) != orderspec.CodeNoEntry {
-				return max(number, revision.Entries), err
+				return max(number, source.Entries), err
 			}
 			missing = cmp.Or(missing, err)
 		}
 	}
-	return 0, cmp.Or(missing, r.CheckEntries(v))
+	return 0, cmp.Or(missing, r.CheckEntries(v), errNoCurrentEntry(r, name))
+}
+
+func errNoCurrentEntry(r *history.Release, machine string) error {
+	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no current entry for the machine", r.Name).
+		WithSteps(againWithEach("to give it an entry", r, machine))
+}
+
+func againWithEach(text string, r *history.Release, machine string) remedy.Step {
+	return remedy.Fix(text, "release", "sync", r.Name, "--again", machine, "--each", "DIR").WithPlaceholder()
 }
 
 // preferLaterEntry keeps the copy in sources[0] from hiding an entry that is later than its original, such as that of a
 // version that was promoted after the machine had moved. The order keeps the copy's number, because the machine refuses a lower one.
-func preferLaterEntry(r *history.Release, v *history.Revision, m *history.Machine, sources []*history.Revision, take takeEntry) error {
+func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	for _, source := range sources[1:] {
-		isLater := r.OriginOf(source.Entries) > sources[0].CopiedFrom
-		if !isLater || decideSetUse(r, source, v, m) != readSet {
+		isLater := s.r.OriginOf(source.Entries) > sources[0].CopiedFrom
+		if !isLater || s.use(source) != readSet {
 			continue
 		}
-		if err := take(source, m.LabelsOrNone()); fault.CodeOf(err) != orderspec.CodeNoEntry {
+		if err := s.take(source, s.query(source)); fault.CodeOf(err) != orderspec.CodeNoEntry {
 			return err
 		}
 	}
@@ -91,10 +154,10 @@ func preferLaterEntry(r *history.Release, v *history.Revision, m *history.Machin
 }
 
 // preferOwnEntry keeps the replaced entry of a label from hiding a machine's own entry. Only a version's --each ends that entry.
-func preferOwnEntry(r *history.Release, v *history.Revision, m *history.Machine, sources []*history.Revision, take takeEntry) error {
+func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	for _, source := range sources {
-		if decideSetUse(r, source, v, m) == readSet {
-			err := take(source, nil)
+		if s.use(source) == readSet {
+			err := s.take(source, Query{Name: s.query(source).Name})
 			if code := fault.CodeOf(err); code != orderspec.CodeNoEntry && code != orderspec.CodeWithheld {
 				return err
 			}
@@ -104,4 +167,68 @@ func preferOwnEntry(r *history.Release, v *history.Revision, m *history.Machine,
 		}
 	}
 	return nil
+}
+
+// CheckEntryNumber returns an error if a machine, which can be nil, would refuse the result of FindEntry.
+func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) error {
+	if m == nil || number >= EntryOn(r, m) {
+		return nil
+	}
+	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
+		WithSteps(againWithEach("to give the entry again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
+}
+
+// Sets gives the planner the stored entries of a release. They can be large, so it asks only for those that it needs.
+type Sets interface {
+	// Entries returns the set of a revision, by the name of a machine or by KEY=VALUE.
+	Entries(source *history.Revision) (map[string]history.Entry, error)
+	// SealedFor returns a function that reports whether an entry of that set was ever sealed for the machine.
+	SealedFor(source *history.Revision, m *history.Machine) (func(name string) bool, error)
+}
+
+// NamedEntry is an archive with its name in the directory of --each. The zero value means that there is no entry.
+type NamedEntry struct {
+	Name    string
+	Archive []byte
+	Source  *history.Revision
+}
+
+// EntryOf returns the entry that a machine gets with a version.
+func EntryOf(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (NamedEntry, error) {
+	return readEntry(r, sets, v, m.Name, m)
+}
+
+// EntryNamed is EntryOf for the name of a label, or of a present or future machine.
+func EntryNamed(r *history.Release, sets Sets, v *history.Revision, name string) (NamedEntry, error) {
+	return readEntry(r, sets, v, name, r.MachineNamed(name))
+}
+
+func readEntry(r *history.Release, sets Sets, v *history.Revision, name string, m *history.Machine) (entry NamedEntry, _ error) {
+	if v == nil || v.Entries == 0 {
+		return entry, nil
+	}
+	_, err := FindEntry(r, v, name, m, entry.takeFrom(sets))
+	if err == nil {
+		return entry, nil
+	}
+	if fault.CodeOf(err) == orderspec.CodeNoEntry {
+		err = nil
+	}
+	return NamedEntry{}, err
+}
+
+func (entry *NamedEntry) takeFrom(sets Sets) TakeEntry {
+	return func(source *history.Revision, q Query) error {
+		entries, err := sets.Entries(source)
+		if err != nil {
+			return err
+		}
+		exists := func(name string) bool { return entries[name].Archive != nil }
+		chosen, err := orderspec.ChooseEntry(q.Name, q.Labels, exists)
+		if !exists(chosen) {
+			return cmp.Or(err, error(fault.New(fault.NotFound, orderspec.CodeNoEntry, "no entry")))
+		}
+		*entry = NamedEntry{chosen, entries[chosen].Archive, source}
+		return nil
+	}
 }

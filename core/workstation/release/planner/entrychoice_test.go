@@ -63,8 +63,8 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 			m = nil
 		}
 		var chosen int64
-		number, err := FindEntry(r, r.Revision(c.installs), m, func(set *history.Revision, labels map[string]string) error {
-			needsLabel := c.copiedFrom != 0 && labels == nil
+		number, err := FindEntry(r, r.Revision(c.installs), "stable", m, func(set *history.Revision, q Query) error {
+			needsLabel := c.copiedFrom != 0 && q.Labels == nil
 			if needsLabel || slices.Contains(c.lacking, set.Entries) {
 				return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no entry")
 			}

@@ -4,36 +4,136 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/view"
 )
 
+// A frozen machine changes its version only by a command that names it. Versions still select the machine, so it stays in the
+// release, and catches up when its label goes.
+
 // Unfrozen returns the machines that a command with this selection may change.
 func Unfrozen(r *history.Release, machines []*history.Machine, typed history.Selection) []*history.Machine {
-	return history.Filter(machines, func(m *history.Machine) bool { return !m.IsFrozen(r.Name) || typed.NamesMachine(m) })
+	return history.Filter(machines, func(m *history.Machine) bool { return !r.IsFrozen(m) || typed.NamesMachine(m) })
 }
 
 // ChangesVersion is false for repairs and removals, which neither a freeze nor a machine's window holds back.
 func (d *Delivery) ChangesVersion() bool { return !d.Repeats && !d.Version.Removes() }
 
-// DropFrozen removes the machines that must keep their versions, and returns them.
-func (d *Delivery) DropFrozen() (frozen []*history.Machine) {
-	stays := func(m *history.Machine) bool {
-		return d.ChangesVersion() && m.IsFrozen(d.Version.Release) && !d.Typed.NamesMachine(m)
-	}
+// breaksFreeze reports whether a machine is frozen, and not at this version.
+func breaksFreeze(r *history.Release, m *history.Machine, version wire.ReleaseMark) bool {
+	own := r.FrozenAt(m)
+	return r.IsFrozen(m) && (own == nil || own.Mark() != version)
+}
+
+func (d *Delivery) breaksFreeze(r *history.Release, m *history.Machine) bool {
+	return d.ChangesVersion() && breaksFreeze(r, m, d.Version.Mark())
+}
+
+// DropFrozen removes the machines that must keep their versions, and returns them. Each batch of each command passes here.
+func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
+	stays := func(m *history.Machine) bool { return d.breaksFreeze(r, m) && !d.Typed.NamesMachine(m) }
 	frozen = history.Filter(d.Machines, stays)
 	d.Machines = slices.DeleteFunc(slices.Clone(d.Machines), stays)
 	return frozen
 }
 
+// RecordFrozen completes a new revision with the result of DropFrozen. It returns an error if no machine is left to prove it.
+func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) error {
+	v := d.Version
+	if len(d.Machines) == 0 && len(frozen) > 0 && v.HasBatch() {
+		return ErrAllFrozen(v, frozen)
+	}
+	if d.ChangesVersion() {
+		v.Replaces = r.ReplacedOn(d.Machines)
+	}
+	for _, m := range d.Machines {
+		if d.breaksFreeze(r, m) {
+			v.Overrides = append(v.Overrides, m.ID)
+		}
+	}
+	for _, m := range frozen {
+		v.Deferred = append(v.Deferred, m.ID)
+	}
+	return nil
+}
+
+// HasLabelWindow reports whether the window in a machine's label applies to its order, unless the command has --window.
+func (d *Delivery) HasLabelWindow(r *history.Release, m *history.Machine) bool {
+	return d.ChangesVersion() && !r.IsSettingUp(m)
+}
+
+func (d *Delivery) followsLabel(r *history.Release, m *history.Machine) bool {
+	return d.HasLabelWindow(r, m) && m.Labels[standing.WindowLabel] != ""
+}
+
+// VersionWindow returns the window of the work, unless the labels of all machines outrank it.
+func (d *Delivery) VersionWindow(r *history.Release) wire.DailyWindow {
+	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return !d.followsLabel(r, m) }) {
+		return d.Content.Work.Window
+	}
+	return ""
+}
+
+// ChooseWindow gives the orders the window that the person has typed. Otherwise it returns a note on each window that applies.
+func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (notes []string, _ error) {
+	d.WindowChosen = typed.DailySet
+	if typed.DailySet {
+		return nil, typed.ApplyDaily(&d.Content.Work)
+	}
+	const advice = "; to start at once, add --window any"
+	if kept := d.VersionWindow(r); !kept.IsZero() {
+		notes = append(notes, fmt.Sprintf("the orders of %s wait for its window %s", d.Version.Mark(), kept)+advice)
+	}
+	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return d.followsLabel(r, m) }) {
+		notes = append(notes, "machines change their version only in their "+standing.WindowLabel+advice)
+	}
+	return notes, nil
+}
+
+// AddExceptions names the machines whose freeze or window a delivery overrides, and those that wait for the version's health.
+func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
+	names := func(wanted func(*history.Machine) bool) string {
+		return strings.Join(nameset.Fold(history.NamesOf(history.Filter(d.Machines, wanted))), ", ")
+	}
+	mark := d.Version.Mark()
+	if frozen := names(func(m *history.Machine) bool { return d.breaksFreeze(r, m) }); frozen != "" {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("warning: %s overrides the freeze of %s", mark, frozen))
+	}
+	exempt := names(func(m *history.Machine) bool {
+		passesFreeze := standing.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
+		return d.ChangesVersion() && r.IsSettingUp(m) && (passesFreeze || m.Labels[standing.WindowLabel] != "")
+	})
+	if exempt != "" {
+		p.Warnings = append(p.Warnings, "no label delays the first set-up of "+exempt)
+	}
+	overridden := names(func(m *history.Machine) bool {
+		return d.WindowChosen && d.HasLabelWindow(r, m) && standing.OverridesWindow(m.Labels, d.Content.Work.Window)
+	})
+	if overridden != "" {
+		p.AddDoubt(fmt.Sprintf("--window overrides %s of %s", standing.WindowLabel, overridden))
+	}
+	if !d.ChangesVersion() || !unhealthyEverywhere(r)[mark.Number] {
+		return
+	}
+	warning := fmt.Sprintf("warning: the check of %s fails on each machine that has it", mark)
+	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) }); held != "" && r.PlaneHasBases {
+		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet"
+	}
+	p.Warnings = append(p.Warnings, warning)
+}
+
 // FrozenEffect describes a machine that a freeze keeps from its order.
 func FrozenEffect(m *history.Machine, release string) Effect {
-	return Effect{Action: Skipped, Reason: "frozen at " + m.Installed(release).Version}
+	version := cmp.Or(m.Installed(release).Version, m.Labels[standing.FrozenAtPrefix+release], "no version")
+	return Effect{Action: Skipped, Reason: "frozen at " + version}
 }
 
 // ErrAllFrozen returns the error for a version that no machine could prove.
@@ -63,7 +163,7 @@ func pin(r *history.Release, m *history.Machine, a history.Assignment) history.A
 // ShownState returns the state for fleet release ls.
 func (s MachineState) ShownState() string {
 	lacksEntry := s.State == standing.Behind && s.current() != nil
-	if !s.IsFrozen(s.Has.Name) || lacksEntry {
+	if !s.frozen || s.Lacks || lacksEntry {
 		return s.State
 	}
 	return s.WhileFrozen(s.Has)
@@ -73,16 +173,16 @@ func (s MachineState) ShownState() string {
 func IsLeftBy(r *history.Release, rollback Rollback) bool {
 	machines := r.MachinesOf(rollback.For)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {
-		return m.IsFrozen(r.Name) && m.Installed(r.Name).Number != rollback.From.Mark().Number
+		return r.IsFrozen(m) && m.Installed(r.Name).Number != rollback.From.Mark().Number
 	})
 	return len(skipped) == 0 || len(skipped) < len(machines)
 }
 
-// DoubtFrozenRollback returns Plan.Doubt if a rollback may give a frozen machine a version that it has skipped.
+// DoubtFrozenRollback returns a doubt if a rollback may give a frozen machine a version that it has skipped.
 func DoubtFrozenRollback(r *history.Release, plan *Preview) string {
 	frozen := map[string]bool{}
 	for _, m := range r.Machines {
-		frozen[m.ID] = m.IsFrozen(r.Name)
+		frozen[m.ID] = r.IsFrozen(m)
 	}
 	for _, o := range plan.Outcomes {
 		if frozen[o.ID] && o.Action == Installs && o.From != o.To {
@@ -100,7 +200,7 @@ func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.St
 	rings := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Content == nil || v.Selection().NamesOnly() })
 	for _, m := range machines {
 		c := change{m.Target, rings.Assign(m.Machine).Target}
-		if m.IsFrozen(r.Name) || c.to == nil || !history.IsGood(c.to) || c.from.Version == c.to.Version {
+		if m.frozen || c.to == nil || !history.IsGood(c.to) || c.from.Version == c.to.Version {
 			continue
 		}
 		if names[c] == nil {

@@ -2,7 +2,6 @@ package planner
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 
 	"fleet.example/fleet/core/protocol/standing"
@@ -10,44 +9,66 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Departure is what one machine loses, because versions no longer select it.
-type Departure struct {
-	*history.Machine
-	Cancels []wire.OrderRecord
-	Forgets bool // no version selects it, so it drops the release and its check
-}
-
-// PlanDepartures finds the machines that versions no longer select. It returns nothing unless the release is complete and
-// readable.
-func PlanDepartures(r *history.Release, opts Request) (list []Departure) {
-	all := r.Candidates()
-	if !r.HasRings || !r.Exists() || !r.IsComplete() || history.Find(all, func(v *history.Revision) bool { return errors.Is(v.Unreadable, history.ErrNoTeamKey) }) != nil {
+// memberships returns the versions that keep machines in the release. It returns nil unless the release is complete and readable.
+func memberships(r *history.Release) history.Candidates {
+	if !r.HasRings || !r.IsComplete() || checkReadable(r.Candidates()) != nil {
 		return nil
 	}
 	if floor := r.Revision(r.Floor()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.Full) {
-		all = r.Versions() // only a member takes machines out of a release
+		return r.Versions() // only a member takes machines out of a release
 	}
-	for _, m := range r.Machines {
-		known := cmp.Or(all.Assign(m).Target, r.Revision(m.Installed(r.Name).Number)) // only a gap after this version matters
-		if !opts.Concerns(m) || m.IsRetired() || r.CheckAfterGaps(known) != nil {
-			continue
-		}
-		belongs := all.Assign(m).Latest != nil
-		d := Departure{Machine: m}
-		d.Cancels = slices.DeleteFunc(m.WaitingFor(r.Name), func(o wire.OrderRecord) bool {
-			if o.Release.Removes() { // a machine that belongs again stays
-				return !belongs || o.Release.Number != m.Installed(r.Name).Number
-			}
-			return belongs && history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == *o.Release && v.Selects(m) }) != nil
-		})
-		told := slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
-			removes := o.Release != nil && o.Release.Name == r.Name && o.Release.Removes()
-			return removes && (standing.IsOpen(&o) || standing.HasFailed(&o) && !opts.Failed)
-		})
-		d.Forgets = !belongs && m.Installed(r.Name).Number != 0 && !told && !keepsLost(r, m, nil)
-		if d.Forgets || len(d.Cancels) > 0 {
-			list = append(list, d)
+	return r.Candidates()
+}
+
+// knowsPlaceOf reports whether it is certain which versions select a machine.
+func (p *Planner) knowsPlaceOf(m *history.Machine) bool {
+	if len(p.memberships) == 0 || m.IsRetired() {
+		return false
+	}
+	if other := p.AtPlane[m.ID]; other != nil && p.all.Assign(other) != p.all.Assign(m) {
+		return false // a colleague may have changed the entry, and this computer lacks the change
+	}
+	known := cmp.Or(p.memberships.Assign(m).Target, p.r.Revision(m.Installed(p.r.Name).Number)) // only a gap after this version matters
+	return p.r.CheckAfterGaps(known) == nil
+}
+
+func (p *Planner) belongs(m *history.Machine) bool { return p.memberships.Assign(m).Latest != nil }
+
+// isUnselected reports whether a waiting order's version no longer selects its machine, or a machine that should leave belongs again.
+func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
+	switch {
+	case !p.knowsPlaceOf(m):
+		return false
+	case o.Release.Removes():
+		return p.belongs(m) && o.Release.Number == m.Installed(p.r.Name).Number
+	}
+	selects := func(v *history.Revision) bool { return v.Mark() == *o.Release && v.Selects(m) }
+	return !p.belongs(m) || !slices.ContainsFunc(p.r.Revisions, selects)
+}
+
+// mustForget reports whether no version selects a machine that has the release, and no order has told it so.
+func (p *Planner) mustForget(m *history.Machine) bool {
+	if m.Installed(p.r.Name).Number == 0 || p.belongs(m) || !p.knowsPlaceOf(m) || keepsLost(p.r, m, nil) {
+		return false
+	}
+	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
+		removes := history.IsOrderOf(o, p.r.Name) && o.Release.Removes()
+		return removes && (standing.IsOpen(&o) || (standing.HasFailed(&o) && !p.Failed))
+	})
+}
+
+func canForget(r *history.Release, m *history.Machine) bool { return m.Report.Rings && r.PlaneHasRings }
+
+// Displaced returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.
+func Displaced(r *history.Release, v *history.Revision) map[string]bool {
+	ids := map[string]bool{}
+	if v == nil || !v.Only || !history.IsGood(v) {
+		return ids
+	}
+	for _, m := range New(r, Request{}).Affected() {
+		if r.Candidates().Assign(m).Latest == nil {
+			ids[m.ID] = true
 		}
 	}
-	return list
+	return ids
 }

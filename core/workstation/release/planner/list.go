@@ -31,6 +31,12 @@ type Summary struct {
 	LostBack *LostBack `json:"-"`
 	// LostEach names the machines whose next version needs --each, because the depot has lost the first such files.
 	LostEach []string `json:"-"`
+	// Outdated names the machines that a sync takes an order or the release from.
+	Outdated []string `json:"-"`
+	// Halts has the versions whose orders wait, because they are unhealthy everywhere.
+	Halts []Halt `json:"-"`
+	// Unsent has the unproven versions that machines with a good version should try, and for which the plane has no batch.
+	Unsent []Unsent `json:"-"`
 	// Problem says why no member signs orders for the release.
 	Problem      *wire.ErrorDetail `json:"problem,omitempty"`
 	ProblemSteps []remedy.Step     `json:"-"`
@@ -107,7 +113,9 @@ type MachineSummary struct {
 	MayLackPromotion bool `json:"-"`
 	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
 	Remedy string `json:"remedy,omitempty"`
-	// Obstacle is why that remedy would fail. Only Book.Diagnose sets it.
+	// ForeignEntry is the label, as KEY=VALUE, whose entry the machine still has although it has lost the label.
+	ForeignEntry string `json:"foreign_entry,omitempty"`
+	// Obstacle is why that remedy would fail. Only Diagnose sets it.
 	Obstacle *fault.Error `json:"-"`
 	// FailsCheck means that the check of the machine's version fails, whatever its state is.
 	FailsCheck bool `json:"-"`
@@ -154,11 +162,15 @@ func Summarize(r *history.Release) (Summary, error) {
 		sum.Unselected.add(described.State)
 		sum.Machines = append(sum.Machines, described)
 	}
-	if f := fault.Of(problem); f != nil {
-		sum.Problem = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
-		sum.ProblemSteps = f.Steps()
+	if problem != nil {
+		sum.setProblem(problem)
 	}
 	return sum, nil
+}
+
+func (s *Summary) setProblem(err error) {
+	s.Problem = new(DetailOf(err))
+	s.ProblemSteps = fault.Of(err).Steps()
 }
 
 // addRings fills in as much as it can, also for a release that is held.
@@ -176,6 +188,10 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		sum.BackTo = back.To.Version
 	}
 	sum.LostBack = findLostBack(r, machines)
+	p := New(r, Request{})
+	sum.Outdated = p.outdatedMachines()
+	sum.Halts = findHalts(r)
+	sum.Unsent = findUnsent(r, machines)
 	counts := map[*history.Revision]*Counts{}
 	for _, v := range r.InForce() {
 		counts[v] = new(Counts)
@@ -190,7 +206,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		counts[ring].add(m.ShownState())
 		sum.Counts.add(m.ShownState())
 		described := m.describe()
-		described.Remedy = remedyFor(r, m)
+		described.Remedy = p.remedyFor(m)
 		described.MayLackPromotion = mayLackPromotion(r, m)
 		if m.Lost && needsLostEach(r, m.Machine, m.Target) && !described.OnItsWay {
 			sum.LostEach = append(sum.LostEach, m.DisplayName())
@@ -232,15 +248,18 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 }
 
 // remedyFor asks the code that plans a sync, so that a hint names only a command that does something.
-func remedyFor(r *history.Release, m MachineState) string {
+func (p *Planner) remedyFor(m MachineState) string {
+	r := p.r
+	decisions := p.Decide(m.Machine)
+	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // Summary.Outdated has the machines that first lose an order
 	switch {
-	case standing.IsOpen(m.Order), m.ShownState() == standing.Frozen:
+	case !getsOrder && (standing.IsOpen(m.Order) || m.ShownState() == standing.Frozen):
 		return ""
 	case hasLostEntry(r, m):
 		return RemedyEach
-	case len(NeedsOf(r, m, Request{})) > 0:
+	case getsOrder:
 		return RemedySync
-	case len(NeedsOf(r, m, Request{Failed: true})) > 0:
+	case len(p.withFailed().ordersFor(m)) > 0:
 		return RemedyFailed
 	case m.State == standing.Current, m.State == standing.Behind, m.Target == nil, m.Lost && m.State != standing.Failed:
 		return ""

@@ -20,9 +20,9 @@ type Preview struct {
 	Warnings []string
 	// Hints has commands that the person may want to run next.
 	Hints []remedy.Step
-	// Doubt says why the person may not have meant this plan, or is empty. A command then asks at a terminal, and
+	// Doubts says why the person may not have meant this plan. A command then asks at a terminal, and
 	// warns in a script.
-	Doubt string
+	Doubts []string
 }
 
 // Action is what a plan does to a machine.
@@ -151,4 +151,11 @@ func members(r *history.Release) []*history.Machine {
 		target := all.Assign(m).Target
 		return target != nil && target.Content != nil
 	})
+}
+
+// AddDoubt adds to Doubts, unless the text is empty.
+func (p *Preview) AddDoubt(text string) {
+	if text != "" {
+		p.Doubts = append(p.Doubts, text)
+	}
 }

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -25,7 +26,7 @@ type Promotion struct {
 	Machines []*history.Machine // those that get an order
 	Warnings []string
 	Typed    history.Selection // see delivery
-	Doubt    string            // see Plan.Doubt
+	Doubt    string            // see Preview.Doubts
 }
 
 // ChoosePromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
@@ -165,4 +166,40 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 		return r.CheckFiles(v)
 	}
 	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Look("", "release", "ls", r.Name))
+}
+
+// PromoteOptions says how quickly and when the machines of a promotion get the version.
+type PromoteOptions struct {
+	// Pacing gets the number of machines, and whether the version has --verify, --undo or --reboot.
+	Pacing   func(machines int, phased bool) wire.Pacing
+	Window   *orderspec.Window
+	WithEach bool
+}
+
+// Body returns the work of the promotion's revision.
+func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body, error) {
+	d := NewDelivery(p.Version, nil)
+	d.RenewExpiry(r.Rights.Now)
+	work := &d.Content
+	err := opts.Window.Apply(&work.Work, r.Rights.Now)
+	if !opts.Window.ExpiresSet {
+		work.Work.Life = history.OrderLife
+	}
+	work.Machines = p.For
+	work.Pacing = opts.Pacing(len(Unfrozen(r, p.Machines, p.Typed)), work.Work.Phases != nil)
+	return work, err
+}
+
+// Complete makes a new revision with that body the promotion, and returns its batch.
+func (p Promotion) Complete(r *history.Release, v *history.Revision, opts PromoteOptions) *Delivery {
+	v.Base = p.Version
+	v.Promotes = p.Version.Number
+	v.Files = p.Version.Files
+	v.SetID = p.Version.SetID
+	v.NoOrders = len(Unfrozen(r, p.Machines, p.Typed)) == 0
+	v.Content.Work.Release = new(v.Mark())
+	d := NewDelivery(v, p.Machines)
+	d.Typed = p.Typed
+	d.Options = Options{ExpiryChosen: opts.Window.ExpiresSet, WindowChosen: opts.Window.DailySet, WithEach: opts.WithEach}
+	return d
 }

@@ -8,6 +8,8 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/view"
@@ -17,7 +19,8 @@ import (
 type Publication struct {
 	Version  string
 	Machines history.Selection
-	Only     bool // machines outside the selection leave the release
+	Only     bool   // machines outside the selection leave the release
+	Scope    []byte // see history.VersionDoc; only Repeated needs it
 	Options
 }
 
@@ -90,4 +93,95 @@ func InheritEntries(r *history.Release, v *history.Revision) error {
 // ErrNoEntries returns the error for a version without --each.
 func ErrNoEntries(v *history.Revision) error {
 	return fault.Usagef("%s has no entries", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
+}
+
+// Repeated returns the version to which a draft with a known name only adds missing orders, or nil if it needs a new number.
+func (draft Publication) Repeated(r *history.Release, work *history.Body) (*history.Revision, error) {
+	earlier := draft.earlierPublication(r)
+	if err := draft.checkSame(earlier, work); err != nil || !draft.repeats(r, earlier) {
+		return nil, err
+	}
+	return earlier, nil
+}
+
+// Complete makes a new revision with the draft's work a version, and returns its batch.
+func (draft Publication) Complete(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
+	work := v.Content.Work
+	v.Only = draft.Only && r.HasRings
+	for _, g := range r.OpenGaps() {
+		v.Lost = append(v.Lost, g.Number)
+	}
+	if len(work.Files) > 0 {
+		v.Files = v.Number
+	}
+	if work.Each != "" {
+		v.SetID = history.SetID{Entries: v.Number, EachName: work.Each, EntriesBy: v.Signer}
+	} else {
+		err = InheritEntries(r, v)
+	}
+	d = NewDelivery(v, machines)
+	d.TakeOptions(draft, work)
+	d.FromDraft = true
+	return d, cmp.Or(err, CheckEachNotLost(r, v, machines))
+}
+
+// Choose returns the machines of a draft on which the command's key counts.
+func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*history.Machine, error) {
+	machines, err := draft.Machines.ChooseTyped(r.Machines)
+	if err != nil {
+		return nil, err
+	}
+	machines = history.Filter(machines, func(m *history.Machine) bool { return own.CountsOn(m.Address) })
+	if len(machines) == 0 {
+		return nil, fault.New(fault.Refused, wire.OrderNotAllowed, "the key of %s counts on no machine that matches %s", own.Comment, draft.Machines)
+	}
+	return machines, nil
+}
+
+// CheckMayBringBack keeps a restarted job from undoing a member's rollback.
+func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key) error {
+	version := draft.Version
+	if history.IsFull(own.Signer) {
+		return nil
+	}
+	member := TakenBackBy(r, version)
+	if member == "" {
+		return nil
+	}
+	return fault.New(fault.Refused, "version_taken_back", "%s has taken back %s=%s, and a limited key cannot bring it back", r.Rights.PersonOf(member), r.Name, version).
+		WithSteps(remedy.Fix("publish a new version, or ask a full member to publish this version again"))
+}
+
+// earlierPublication is like FindPublication. If the version was published for several rings, it prefers the publication
+// that the draft repeats.
+func (draft Publication) earlierPublication(r *history.Release) *history.Revision {
+	last := FindPublication(r, draft.Version)
+	ofOtherRing := history.Find(r.Versions(), func(v *history.Revision) bool {
+		return v.Version == draft.Version && v.Promotes == 0 && !bytes.Equal(v.Scope, last.Scope) && draft.repeats(r, v)
+	})
+	return cmp.Or(ofOtherRing, last)
+}
+
+// repeats reports whether a draft only adds missing orders to the version with its name. With rings,
+// the same work for other machines is a new publication.
+func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
+	if !r.IsComplete() || !CanRepeat(r, v) {
+		return false
+	}
+	return !v.Rings || ((v.Only || !draft.Only) && bytes.Equal(v.Scope, draft.Scope))
+}
+
+// checkSame returns an error unless a draft does what the version with its name does. Other machines can get another window.
+func (draft Publication) checkSame(v *history.Revision, work *history.Body) error {
+	digest, err := work.Digest(v)
+	same := bytes.Equal(digest, v.Digest)
+	if !same && v.Rings && !bytes.Equal(v.Scope, draft.Scope) {
+		digest, err = work.WithoutWindow().Digest(v)
+		same = bytes.Equal(digest, v.Digest) || bytes.Equal(digest, v.DigestWithoutWindow)
+	}
+	if err == nil && (!same || (work.Work.Each != "" && v.Entries == 0)) {
+		return fault.New(fault.Refused, CodeDiffers, "%s is published with other scripts, files, options or machines, and a version never changes", v.Mark()).
+			WithSteps(remedy.Fix("publish this under a new version"))
+	}
+	return err
 }

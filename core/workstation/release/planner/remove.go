@@ -22,7 +22,7 @@ func CheckRemovable(r *history.Release) error {
 // StillToRemoveFrom returns the machines that have a removed release or an order for it, and no order that removes it.
 func StillToRemoveFrom(r *history.Release, removal *history.Revision) []*history.Machine {
 	waits := func(o wire.OrderRecord) bool {
-		return o.Release != nil && o.Release.Name == r.Name && standing.IsOpen(&o)
+		return history.IsOrderOf(o, r.Name) && standing.IsOpen(&o)
 	}
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
 		concerned := m.Installed(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)

@@ -113,3 +113,46 @@ func TestOnlyNewMachinesJoinRunningRound(t *testing.T) {
 		}
 	}
 }
+
+func TestPromotionThatAddsNothing(t *testing.T) { // R53
+	stories{
+		"it is done":                              {"promote v2; install b; expired; promote v2 role=kiosk", ""},
+		"a later version is for the machine":      {"publish v3 b; install; promote v2 b", "error replaced"},
+		"or only for the pilot":                   {"label a site=y; publish v3 a; install; promote v2 site=y", ""},
+		"a version that later ones have replaced": {"publish v3 a; install; promote v2 b", "b v2"},
+		"one that only some have left":            {"promote v2 b; install; back b; install; promote v2 c", "c v2"},
+		"a good promotion still has orders":       {"promote v2 b c; install b; label d; promote v2 role=kiosk", "d v2"},
+		"a retry of the version":                  {"promote v2 b; retry 2 b", ""},
+		"a retry of a replaced version":           {"publish v3; install; retry 2 a", "error replaced"},
+		"a retry behind a trial":                  {"label d; publish v3; retry 1 d", "d v1"},
+		"a repetition after a gap":                {"publish v3 b; set 3 missing; publish v2 a", "a v2"},
+		"one of an undecided version":             {"publish v3 b; set 2 undecided; publish v2 a", "a v2"},
+		"one that is running":                     {"label b fleet.window=sun; publish v3 b; fail; running; publish v3 b --window=any", "repeats 3, 0 warnings"},
+		"one in an old team":                      {"old-team; publish v3 b; publish v3 c", "repeats 3, 0 warnings; c v3"},
+	}.check(t, "publish v1; install; publish v2 a; install; ")
+}
+
+func TestVersionNeverChanges(t *testing.T) { // R53
+	tm := newTeam()
+	tm.play("publish v1 --window=sun; install")
+	v := tm.r.Latest()
+	v.Digest, _ = v.Content.Digest(v)
+	v.DigestWithoutWindow, _ = v.Content.WithoutWindow().Digest(v)
+	for name, c := range map[string]struct {
+		scope, code string
+		change      func(*orderspec.Work)
+		repeats     bool
+	}{
+		"the same":           {"role=kiosk", "", func(*orderspec.Work) {}, true},
+		"first entries":      {"role=kiosk", CodeDiffers, func(w *orderspec.Work) { w.Each = "each" }, false},
+		"no window":          {"role=kiosk", CodeDiffers, func(w *orderspec.Work) { w.Window = "" }, false},
+		"for other machines": {"a", "", func(w *orderspec.Work) { w.Window = "" }, false},
+	} {
+		work := *v.Content
+		c.change(&work.Work)
+		got, err := Publication{Version: "v1", Scope: []byte(c.scope)}.Repeated(tm.r, &work)
+		if historytest.CodeOf(err) != c.code || (got == v) != c.repeats {
+			t.Errorf("%s: got %v, %v", name, got != nil, err)
+		}
+	}
+}

@@ -25,7 +25,7 @@ func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
 		"v4 good role=kiosk old;v5 good ring=beta old;v6 good ring=beta":              "v6 pilot",
 		"v4 good role=kiosk old;v5 good ring=beta":                                    "v4 stable, v5 pilot",
 	} {
-		plan, err := PlanSync(historytest.WithRings(strings.Split(revisions, ";")...), Request{}, historytest.Now)
+		plan, err := New(historytest.WithRings(strings.Split(revisions, ";")...), Request{}).Sync()
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, d.Version.Version+" "+historytest.NamesOf(d.Machines))
@@ -122,7 +122,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 			t.Errorf("%s: the ended version is back", name)
 		}
 		r.Machines[0].Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
-		if got := len(PlanDepartures(r, Request{})) > 0; got != c.leaves {
+		if got := len(New(r, Request{}).Affected()) > 0; got != c.leaves {
 			t.Errorf("%s: the machine leaves: %v", name, got)
 		}
 	}

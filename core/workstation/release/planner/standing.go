@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
@@ -19,15 +20,16 @@ type MachineState struct {
 	*history.Machine
 	position
 	history.Assignment
-	Has  wire.MachineRelease
-	Lost bool // see Release.keepsLost
+	Has    wire.MachineRelease
+	Lost   bool // see keepsLost
+	frozen bool
 }
 
 // Survey compares the machines with a release that has a version. It leaves out those that the release is not for.
 func Survey(r *history.Release) (machines []MachineState, _ error) {
 	all := r.Candidates()
-	if v := history.Find(all, func(v *history.Revision) bool { return errors.Is(v.Unreadable, history.ErrNoTeamKey) }); v != nil {
-		return nil, v.Unreadable
+	if err := checkReadable(all); err != nil {
+		return nil, err
 	}
 	noGood := history.Find(all, history.IsGood) == nil
 	for _, m := range r.Machines {
@@ -36,7 +38,9 @@ func Survey(r *history.Release) (machines []MachineState, _ error) {
 			continue
 		}
 		isTried := a.Latest.State == history.Unproven || noGood
-		if a.Target != nil || isTried && (r.HasRings || a.Latest == r.Latest()) || r.HasRings && m.Installed(r.Name).Number != 0 {
+		awaitsFirst := isTried && (r.HasRings || a.Latest == r.Latest())
+		hasBadVersion := r.HasRings && m.Installed(r.Name).Number != 0
+		if a.Target != nil || awaitsFirst || hasBadVersion {
 			machines = append(machines, stateOf(r, m, a))
 		}
 	}
@@ -57,9 +61,11 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 			versions.Latest = has.ReleaseMark
 		}
 	}
-	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost}
-	if m.IsFrozen(r.Name) {
-		s.Lacks, s.Renew = false, false
+	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
+	s.Renew = s.Renew || s.wasDeferred()
+	if s.frozen {
+		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a replacement lacks the version at which it is frozen
+		s.Renew = false
 	}
 	installed := r.Revision(has.Number)
 	repeat := m.RepeatOf(r.Name)
@@ -85,9 +91,17 @@ func (s MachineState) isUpToDate() bool {
 	return s.State == standing.Current || s.State == standing.Unhealthy
 }
 
-// lacksTriedVersion reports whether the machine's latest version is unproven, and has neither reached it nor failed on it.
-func (s MachineState) lacksTriedVersion() bool {
-	return s.Latest.State == history.Unproven && s.LacksVersion(s.Latest) && !standing.HasFailed(s.OrderFor(s.Latest))
+// checkReadable returns an error if this computer lacks the key for one of the versions.
+func checkReadable(versions history.Candidates) error {
+	if v := history.Find(versions, func(v *history.Revision) bool { return errors.Is(v.Unreadable, history.ErrNoTeamKey) }); v != nil {
+		return v.Unreadable
+	}
+	return nil
+}
+
+// wasDeferred reports whether a freeze has kept the machine out of the batch that is still trying its latest version.
+func (s MachineState) wasDeferred() bool {
+	return s.Latest.State == history.Unproven && slices.Contains(s.Latest.Deferred, s.ID) && s.LacksVersion(s.Latest) && s.OrderFor(s.Latest) == nil
 }
 
 // current returns the version that the machine has and should have, or nil.

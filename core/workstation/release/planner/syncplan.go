@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -11,163 +12,158 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
 )
 
-// SyncPlan has the batches that a release needs.
+// SyncPlan has the decisions for all machines of a request, grouped into batches.
 type SyncPlan struct {
-	Deliveries []*Delivery
-	Concerned  []MachineState // the machines of the release that the Request is for
-	Missed     []Miss         // the machines that cannot install a version again
-	NoGood     bool           // some machines are concerned, and there is no version that they could get
+	Cancellations []Cancellation
+	Deliveries    []*Delivery
+	Concerned     []MachineState     // the machines of the release that the request is for
+	Missed        []Miss             // the machines that cannot get their orders
+	CannotLeave   []*history.Machine // their agents or the plane are too old
+	NoGood        bool               // some machines are concerned, and there is no version that they could get
 }
 
-// PlanSync decides which machines get which version. With an error, the plan has the batches that can still be sent.
-func PlanSync(r *history.Release, opts Request, now time.Time) (plan SyncPlan, _ error) {
+// Cancellation is a Decision with the action CancelsOrder.
+type Cancellation struct {
+	Decision
+	Machine *history.Machine
+}
+
+// batchKind tells the batches of one version apart. They are submitted in this sequence.
+type batchKind int
+
+const (
+	catchUpBatch batchKind = iota
+	roundBatch             // further orders in the batch that tries the version
+	repairBatch
+	checkBatch
+	batchKinds
+)
+
+type batchKey struct {
+	version *history.Revision
+	kind    batchKind
+}
+
+func (d Decision) batch() batchKey {
+	switch {
+	case d.Action == RenewsCheck:
+		return batchKey{d.Version, checkBatch}
+	case d.Reason == Asked, d.Reason == ReplacedEntry:
+		return batchKey{d.Version, repairBatch}
+	case d.Version.State == history.Unproven:
+		return batchKey{d.Version, roundBatch}
+	}
+	return batchKey{d.Version, catchUpBatch}
+}
+
+// Sync decides for each machine of the request. With an error, the plan has what can still be done.
+func (p *Planner) Sync() (plan SyncPlan, _ error) {
+	r := p.r
+	batches := map[batchKey][]*history.Machine{}
+	leaving := map[int64][]*history.Machine{}
+	for _, m := range history.Filter(r.Machines, p.Concerns) {
+		for _, d := range p.Decide(m) {
+			switch {
+			case d.Action == Skipped:
+				plan.miss(m, fault.New(fault.Refused, "label_disputed", "nothing changes, because %s", d.Reason).
+					WithSteps(remedy.Fix(view.PullHint), remedy.Look("if they still differ", "overview")))
+			case d.Action == CancelsOrder:
+				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
+			case d.Action == Leaves && !canForget(r, m):
+				plan.CannotLeave = append(plan.CannotLeave, m)
+			case d.Action == Leaves:
+				number := m.Installed(r.Name).Number
+				leaving[number] = append(leaving[number], m)
+			case d.batch().kind == repairBatch && !m.Report.Rings:
+				plan.miss(m, tooold.Agent(m.DisplayName(), "for --again"))
+			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // the set of an earlier version may have a retired entry
+				plan.miss(m, errNoCurrentEntry(r, m.DisplayName()))
+			default:
+				batches[d.batch()] = append(batches[d.batch()], m)
+			}
+		}
+	}
 	if err := r.CheckComplete(); err != nil || r.Latest() == nil {
 		return plan, err
 	}
 	if !r.Exists() {
-		return planRemoval(r, opts, now)
+		return planRemoval(r, p.Request, r.Rights.Now)
 	}
 	machines, err := Survey(r)
 	if err != nil {
 		return plan, err
 	}
-	plan.Concerned = slices.DeleteFunc(machines, func(m MachineState) bool { return !opts.Concerns(m.Machine) })
-	needs := map[need][]*history.Machine{}
+	plan.Concerned = slices.DeleteFunc(machines, func(m MachineState) bool { return !p.Concerns(m.Machine) })
+	hasTarget := func(m MachineState) bool { return m.Target != nil }
+	plan.NoGood = len(plan.Concerned) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
+	// The order to forget a release has the number of the installed version, so that the machine accepts that version again.
+	for _, number := range slices.Sorted(maps.Keys(leaving)) {
+		plan.Deliveries = append(plan.Deliveries, NewNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
+	}
+	err = p.addBatches(&plan, batches)
+	return plan, err
+}
+
+func (plan *SyncPlan) miss(m *history.Machine, why error) {
+	plan.Missed = append(plan.Missed, Miss{m.DisplayName(), DetailOf(why), wire.RefTo(m.ID, m.Name)})
+}
+
+// typedWindow returns the --window of a rollback or a retry whose orders these machines lose, so that the new orders keep it.
+func typedWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
+	for _, m := range machines {
+		o := m.OrderFor(v)
+		isReplaced := standing.IsOpen(o) || standing.IsOutdated(o)
+		if isReplaced && o.Basis != nil && o.Basis.WindowLabel == "" {
+			window = cmp.Or(window, o.Window)
+		}
+	}
+	return window
+}
+
+// addBatches skips the versions that no member may order. It returns the error of the latest such version that machines need.
+func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Machine) (err error) {
 	targets := map[*history.Revision]bool{}
 	for _, m := range plan.Concerned {
 		targets[cmp.Or(m.Target, m.Latest)] = true
-		for _, n := range NeedsOf(r, m, opts) {
-			if n.kind == needsAgain && !m.Report.Rings {
-				plan.Missed = append(plan.Missed, Miss{m.DisplayName(), DetailOf(tooold.Agent(m.DisplayName(), "for --again")), wire.RefTo(m.ID, m.Name)})
-			} else {
-				needs[n] = append(needs[n], m.Machine)
-			}
-		}
 	}
-	for _, v := range slices.Backward(r.Candidates()) {
-		unusable := cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v))
-		if unusable == nil && len(needs[need{v, needsVersion}])+len(needs[need{v, needsAgain}]) > 0 {
-			unusable = r.CheckFiles(v)
+	for _, v := range slices.Backward(p.all) {
+		unusable := cmp.Or(p.r.CheckUsable(v), p.r.CheckAfterGaps(v))
+		if len(batches[batchKey{v, catchUpBatch}])+len(batches[batchKey{v, repairBatch}]) > 0 {
+			unusable = checkInstallable(p.r, v)
 		}
-		for kind := range needKinds {
-			group := needs[need{v, kind}]
+		for kind := range batchKinds {
+			group := batches[batchKey{v, kind}]
 			if len(group) > 0 || targets[v] {
 				err = cmp.Or(unusable, err)
 			}
 			if len(group) > 0 && unusable == nil {
-				d := need{v, kind}.delivery(group, now)
-				d.WithEach = opts.WithEach
-				d.Typed = v.TypedSelection() // NeedsOf gives a frozen machine only its hotfix
+				d := batchKey{v, kind}.delivery(group, p.r.Rights.Now)
+				d.Content.Work.Window = cmp.Or(d.Content.Work.Window, typedWindow(v, group))
+				d.WithEach = p.WithEach
+				d.Typed = v.TypedSelection() // Decide gives a frozen machine only its hotfix
+				d.again = p.Again
 				plan.Deliveries = append(plan.Deliveries, d)
 			}
 		}
 	}
-	hasTarget := func(m MachineState) bool { return m.Target != nil }
-	plan.NoGood = len(plan.Concerned) > 0 && len(needs) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
-	return plan, err
+	return err
 }
 
-type needKind int
-
-const (
-	needsVersion needKind = iota // the machine lacks its good version
-	needsRound                   // its order for a version that is being tried has expired
-	needsAgain                   // it installs its version once more
-	needsCheck                   // its check gets the version's present author
-	needKinds
-)
-
-// need is one order that a machine lacks.
-type need struct {
-	version *history.Revision
-	kind    needKind
-}
-
-// NeedsOf returns the orders that a machine lacks.
-func NeedsOf(r *history.Release, m MachineState, opts Request) (needs []need) {
-	if m.Lacks && opts.mayOrder(m) {
-		needs = append(needs, need{m.Target, needsVersion})
-	}
-	if v := cmp.Or(m.current(), keptUntilWindow(r, m, opts)); v != nil {
-		if kind, needed := decideRepair(r, m, v, opts); needed {
-			needs = append(needs, need{v, kind})
-		}
-	}
-	// The plane does not say why an order was cancelled, so only the command that ends a freeze renews such an order.
-	missedByFreeze := opts.endsFreeze(m.Machine, r.Name) && m.lacksTriedVersion()
-	if (m.Renew || missedByFreeze) && m.Latest.Batch != nil {
-		needs = append(needs, need{m.Latest, needsRound})
-	}
-	for _, v := range opts.Hotfixes[m.Machine] {
-		if history.IsGood(v) {
-			needs = append(needs, need{v, needsVersion})
-		} else if v.Batch != nil {
-			needs = append(needs, need{v, needsRound})
-		}
-	}
-	return needs
-}
-
-// mayOrder is false for a machine that has failed, unless the person asks. Otherwise cron would repeat a failure for ever.
-func (s Request) mayOrder(m MachineState) bool {
-	return m.State != standing.Failed || s.Failed || s.Again != nil
-}
-
-// keptUntilWindow returns the version that a machine keeps while its update waits for a window, so that a repair need not wait
-// too. It returns nil if the update does not wait, or if the machine cannot install that version again.
-func keptUntilWindow(r *history.Release, m MachineState, opts Request) *history.Revision {
-	isBehind := m.Target != nil && m.Target.Content != nil && m.Has.Number < m.Target.Mark().Number
-	if !isBehind || !m.Report.Rings {
-		return nil
-	}
-	hasWindow := m.Labels[standing.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
-	if !hasWindow || opts.Window.DailySet { // with --window, the repair would start no earlier than the update
-		return nil
-	}
-	v := r.GoodVersionOn(m.Machine)
-	if v == nil || v.Content == nil || !v.Selects(m.Machine) { // the version of a former ring must not get the new ring's secret
-		return nil
-	}
-	if cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v), r.CheckFiles(v)) != nil {
-		return nil
-	}
-	return v
-}
-
-// decideRepair says which order a machine needs for the version that it already has.
-func decideRepair(r *history.Release, m MachineState, installed *history.Revision, opts Request) (kind needKind, needed bool) {
-	lastRepair := m.RepeatOf(r.Name)
-	mayRepair := opts.mayOrder(m) && !standing.IsOpen(lastRepair)
-	switch {
-	case opts.Again != nil:
-		return needsAgain, true
-	case opts.Failed && standing.HasFailed(lastRepair):
-		return needsAgain, true
-	case mayRepair && lacksEntry(r, m.Machine): // only the deploy script can install a new secret
-		return needsAgain, true
-	case mayRepair && m.Has.CheckStopped:
-		return needsCheck, true
-	case opts.Kept[m.Has.Number]: // the check would stop with its former author, unless the agent is too old to know authors
-		return needsCheck, installed.HasCheck() && m.Report.Rings
-	}
-	return 0, false
-}
-
-func (n need) delivery(machines []*history.Machine, now time.Time) *Delivery {
-	v := n.version
-	switch n.kind {
-	case needsRound:
+func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delivery {
+	v := key.version
+	switch key.kind {
+	case roundBatch:
 		return newRound(v, machines, v.Batch, now)
-	case needsCheck:
+	case checkBatch:
 		return NewNotice(v.Mark(), v.AuthorKey(), "false", machines, now)
 	}
 	d := newCatchUp(v, machines, now)
 	d.suitNewcomers()
-	if n.kind == needsAgain {
+	if key.kind == repairBatch {
 		d.Repeats = true
 		d.Content.Env = map[string]wire.Exact{wire.AgainVariable: "1"}
 		maps.Copy(d.Content.Env, v.Content.Env)
@@ -175,7 +171,81 @@ func (n need) delivery(machines []*history.Machine, now time.Time) *Delivery {
 	return d
 }
 
-// planRemoval is PlanSync for a release that was removed.
+// TakesWindow reports whether --window applies to a batch. An urgent repair must not also hurry a version that is being tried.
+func (plan SyncPlan) TakesWindow(d *Delivery) bool {
+	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.Repeats })
+	return d.again != nil && (!repairs || d.Continues == nil)
+}
+
+// WindowDoubts returns the doubts about the request's --window, so that a command can ask before it stores anything.
+func (p *Planner) WindowDoubts() []string {
+	var preview Preview
+	plan, _ := p.Sync() // the real plan reports all errors
+	for _, d := range plan.Deliveries {
+		if plan.TakesWindow(d) {
+			d.ChooseWindow(p.r, p.Window)
+			preview.AddExceptions(p.r, d)
+		}
+	}
+	return preview.Doubts
+}
+
+// ExplainRest completes the preview of a sync with the machines that get no order, and with the entries of those that have moved.
+func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
+	for _, v := range findUnsent(p.r, plan.Concerned) {
+		if v.Args != nil {
+			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.r.Name+"="+v.Version+"; to repeat the command", v.Args...))
+		}
+	}
+	listed := map[string]bool{}
+	for i, o := range preview.Outcomes {
+		listed[o.ID] = true
+		if name := p.Moves[o.ID].Entry.Name; name != "" && o.Action == Installs {
+			preview.Outcomes[i].Reason = strings.TrimSuffix("with the entry "+name+", "+o.Reason, ", ")
+		}
+	}
+	for _, m := range plan.Concerned {
+		if !listed[m.ID] {
+			preview.Add(m.Machine, Outcome{Effect: cmp.Or(p.whySkipped(m), preview.unchanged(m.Machine))})
+		}
+	}
+}
+
+// whySkipped returns the zero value for a machine that needs nothing.
+func (p *Planner) whySkipped(m MachineState) Effect {
+	switch {
+	case len(p.ordersFor(m)) > 0:
+		return Effect{Action: Skipped, Reason: "an error prevents its order"}
+	case p.Moves[m.ID].Holds:
+		return Effect{Action: Skipped, Reason: "still has the entry " + p.Moves[m.ID].Left}
+	case m.ShownState() == standing.Frozen:
+		return FrozenEffect(m.Machine, p.r.Name)
+	case len(p.withFailed().ordersFor(m)) > 0:
+		return Effect{Action: Skipped, Reason: "its order has failed, and only fleet release sync --failed repeats it"}
+	}
+	return Effect{}
+}
+
+func (p *Planner) withFailed() *Planner {
+	other := *p
+	other.Failed = true
+	return &other
+}
+
+// Miss is a machine that has got no order.
+type Miss struct {
+	Machine string           `json:"machine"`
+	Error   wire.ErrorDetail `json:"error"`
+	wire.MachineRef
+}
+
+// DetailOf returns an error in the form that JSON documents have.
+func DetailOf(err error) wire.ErrorDetail {
+	f := fault.Of(err)
+	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
+}
+
+// planRemoval is Planner.Sync for a release that was removed.
 func planRemoval(r *history.Release, opts Request, now time.Time) (plan SyncPlan, _ error) {
 	v := r.Latest()
 	machines := history.Filter(StillToRemoveFrom(r, v), func(m *history.Machine) bool {
@@ -190,38 +260,4 @@ func planRemoval(r *history.Release, opts Request, now time.Time) (plan SyncPlan
 	}
 	plan.Deliveries = []*Delivery{newCatchUp(v, machines, now)}
 	return plan, nil
-}
-
-// Request is what a person asks of a sync. With the zero value, the stored facts alone decide.
-type Request struct {
-	Failed   bool // repeat orders that have failed
-	WithEach bool
-	Only     map[string]bool // the IDs of the machines; nil for all
-	// Again, unless it is nil, selects machines that install their version once more.
-	Again  *history.Selection
-	Window orderspec.Window // only its Daily counts, and only with Again
-	// Relabel is the command's change of labels for the machines in Only, or nil. A dry run assumes it.
-	Relabel *wire.LabelRequest
-	// EarlierLabels has the signed labels before that change, by machine ID.
-	EarlierLabels map[string]map[string]string
-
-	Kept map[int64]bool // the numbers of the versions that have just got a new author
-	// Hotfixes has the versions whose waiting orders this sync replaces, although their machines are frozen.
-	Hotfixes map[*history.Machine][]*history.Revision
-}
-
-// Concerns reports whether the request is for a machine.
-func (s Request) Concerns(m *history.Machine) bool { return s.Only == nil || s.Only[m.ID] }
-
-// Miss is a machine that has got no order.
-type Miss struct {
-	Machine string           `json:"machine"`
-	Error   wire.ErrorDetail `json:"error"`
-	wire.MachineRef
-}
-
-// DetailOf returns an error in the form that JSON documents have.
-func DetailOf(err error) wire.ErrorDetail {
-	f := fault.Of(err)
-	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
 }

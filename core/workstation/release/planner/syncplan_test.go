@@ -49,7 +49,7 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		historytest.AddMachine(r, "kiosk", c.has, c.order)
 		historytest.AddMachine(r, "outside", 0)
 		historytest.AddMachine(r, "unused", 0).Report.Admission = &wire.ReleaseAdmission{Expired: true}
-		plan, err := PlanSync(r, c.opts, historytest.Now)
+		plan, err := New(r, c.opts).Sync()
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, describeDelivery(d))
@@ -64,7 +64,7 @@ func TestOrdersForAdmissionsLastAndNeedNoCanary(t *testing.T) {
 	r := historytest.Plain("v1 good")
 	historytest.AddMachine(r, "spare", 0).Report.Admission = &wire.ReleaseAdmission{ExpiresAt: wire.Time{Time: historytest.Now.AddDate(0, 0, 20)}}
 	for _, canaries := range []int{0, 1} {
-		plan, err := PlanSync(r, Request{}, historytest.Now)
+		plan, err := New(r, Request{}).Sync()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,7 +115,7 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 		if c.repeat != "" {
 			m.Report.Repeats = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
 		}
-		plan, err := PlanSync(r, c.opts, historytest.Now)
+		plan, err := New(r, c.opts).Sync()
 		got := strings.Repeat("missed", len(plan.Missed))
 		for _, d := range plan.Deliveries {
 			got += map[wire.Exact]string{"deploy": "install", "false": "check"}[d.Content.Work.Argv[0]]
@@ -148,7 +148,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		opts := Request{Again: new(history.Selection), Only: map[string]bool{m.ID: true}}
 		c.change(r, m, &opts)
-		plan, err := PlanSync(r, opts, historytest.Now)
+		plan, err := New(r, opts).Sync()
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, describeDelivery(d))
@@ -177,7 +177,7 @@ func TestSyncSaysWhenNoVersionIsGood(t *testing.T) {
 		if c.forgotten {
 			r.Latest().Batch = nil
 		}
-		if plan, _ := PlanSync(r, c.opts, historytest.Now); plan.NoGood != c.want {
+		if plan, _ := New(r, c.opts).Sync(); plan.NoGood != c.want {
 			t.Errorf("%s: got %v", name, plan.NoGood)
 		}
 	}

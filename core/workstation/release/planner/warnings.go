@@ -1,7 +1,11 @@
 package planner
 
 import (
+	"errors"
 	"fmt"
+	"maps"
+	"regexp"
+	"slices"
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/text/nameset"
@@ -42,4 +46,42 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 		}
 	}
 	return notes
+}
+
+// OlderProgramsNote returns the note for a team's first use of a feature that older command lines get wrong.
+func OlderProgramsNote(mistake string) string {
+	return "fleet up to 0.1.0-2108 " + mistake + "; update it for all colleagues and jobs"
+}
+
+// SelectorNotes returns OlderProgramsNote if a new revision is the first of its release that tests a label without a value.
+func SelectorNotes(r *history.Release, v *history.Revision) []string {
+	mayHaveOne := func(v *history.Revision) bool {
+		return v.Content == nil || slices.ContainsFunc(v.Selection().Parts(), func(part history.Selection) bool {
+			return bareKey.MatchString(valueList.ReplaceAllString(part.Selector, "="))
+		})
+	}
+	if !mayHaveOne(v) || slices.ContainsFunc(r.Revisions, mayHaveOne) {
+		return nil
+	}
+	return []string{OlderProgramsNote("misreports a version whose selector has a label without a value")}
+}
+
+var (
+	valueList = regexp.MustCompile(`\([^)]*\)`)
+	bareKey   = regexp.MustCompile(`(^|,)[^=,]+(,|$)`)
+)
+
+// LabelEntryNotes returns OlderProgramsNote if these names of entries have the first label of a release.
+func LabelEntryNotes(r *history.Release, sets Sets, names []string) []string {
+	mayHaveOne := func(v *history.Revision) bool {
+		if v.Entries != v.Number {
+			return false
+		}
+		entries, err := sets.Entries(v)
+		return errors.Is(err, history.ErrNoTeamKey) || slices.ContainsFunc(slices.Collect(maps.Keys(entries)), orderspec.IsLabelEntry)
+	}
+	if !slices.ContainsFunc(names, orderspec.IsLabelEntry) || slices.ContainsFunc(r.Revisions, mayHaveOne) {
+		return nil
+	}
+	return []string{OlderProgramsNote("finds no entry of a label, and misreports its machines")}
 }

@@ -2,6 +2,7 @@ package releasing
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -27,10 +28,8 @@ type CatchUp struct {
 	Skip, WithEach bool
 	// ShowsPlan prints the plan of each release that changes.
 	ShowsPlan bool
-	// Relabel is the command's change of labels, or nil.
-	Relabel *wire.LabelRequest
-	// EarlierLabels has the signed labels before that change, by machine ID.
-	EarlierLabels map[string]map[string]string
+	// Labels is the command's change of labels, or nil.
+	Labels *wire.LabelRequest
 	// DryRun means that Leave only says what it would do after that change.
 	DryRun bool
 	// AwaitJoin, if set, waits for the first check of the machines. Until then, the plane takes their agents for too old.
@@ -122,7 +121,14 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines, Relabel: o.Relabel, EarlierLabels: o.EarlierLabels}}
+	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines}}
+	if change := o.Labels; change != nil {
+		b.NoteUnknownFreeze(change.Set)
+		opts.ChangedLabels = append(slices.Collect(maps.Keys(change.Set)), change.Remove...)
+		if dryRun {
+			b.AssumeLabels(o.machines, change)
+		}
+	}
 	if o.ShowsPlan {
 		opts.Show = func(plan *planner.Preview) {
 			ShowSync(c, plan, dryRun)

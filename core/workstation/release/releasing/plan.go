@@ -21,13 +21,26 @@ func Show(c *command.Call, plan *release.Plan) {
 	if !c.WantsJSON() {
 		showChanges(c, &plan.Preview)
 	}
-	for _, warning := range plan.Warnings {
-		c.Notef("fleet: %s", warning)
-	}
-	if plan.Doubt != "" {
-		c.Notef("fleet: warning: %s", plan.Doubt)
+	noteAll(c, "fleet:", plan.Warnings)
+	noteAll(c, "fleet: warning:", plan.Doubts)
+}
+
+func noteAll(c *command.Call, prefix string, lines []string) {
+	for _, line := range lines {
+		c.Notef("%s %s", prefix, line)
 	}
 }
+
+const question = "Go ahead (yes/no)? "
+
+// Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
+func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
+	noteAll(c, "fleet: warning:", doubts)
+	return c.Agree(ctx, yes, question)
+}
+
+// YesFlag returns --yes, for a command that asks about a doubtful plan.
+func YesFlag(yes *bool) command.Flag { return command.Bool(yes, "yes", "do not ask at a terminal") }
 
 // ShowSync is Show for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
 func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
@@ -36,6 +49,7 @@ func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
 		c.Notef("plan for %s:", plan.Version.Name)
 		showChanges(c, plan)
 	}
+	noteAll(c, "fleet:", plan.Warnings)
 	for _, step := range plan.Hints {
 		c.Notef("fleet: %s: %s", step.Text, step.Command)
 	}
@@ -82,8 +96,8 @@ func Foretell(plan *release.Plan) error {
 
 // Apply carries out a plan that Show has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
 func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.Sent, error) {
-	if plan.Doubt != "" {
-		if err := c.Agree(ctx, yes, "Go ahead (yes/no)? "); err != nil {
+	if len(plan.Doubts) > 0 {
+		if err := c.Agree(ctx, yes, question); err != nil {
 			return release.Sent{}, err
 		}
 	}

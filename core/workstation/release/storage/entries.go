@@ -22,12 +22,6 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Entry is what one machine gets of --each.
-type Entry struct {
-	Archive []byte `json:"archive"`
-	Digest  string `json:"digest"` // random, because a job sees it
-}
-
 // EntrySet is the entries of one --each, which later versions can inherit. They can be large, so they are read only when an
 // order needs them.
 type EntrySet struct {
@@ -36,17 +30,17 @@ type EntrySet struct {
 	now     time.Time
 	history.SetID
 
-	ByName map[string]Entry           // by the name of the machine, or by KEY=VALUE; nil until they are read
+	ByName map[string]history.Entry   // by the name of the machine, or by KEY=VALUE; nil until they are read
 	copies map[string]*wire.OrderEach // by copyTag; likewise
 	recent map[string]*wire.OrderEach // the copies that are younger than oneTimeFor
 	// The next two have what the depot does not have yet.
-	Added     map[string]Entry
+	Added     map[string]history.Entry
 	newCopies map[string]*wire.OrderEach
 }
 
 // NewEntrySet returns a set of which nothing is read yet.
 func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) *EntrySet {
-	return &EntrySet{shelf: s, release: r, now: now, SetID: id, Added: map[string]Entry{}, newCopies: map[string]*wire.OrderEach{}}
+	return &EntrySet{shelf: s, release: r, now: now, SetID: id, Added: map[string]history.Entry{}, newCopies: map[string]*wire.OrderEach{}}
 }
 
 // copyTag names a machine's copy of the entry with this name. It tells nothing to somebody who lacks the address. The copy of a
@@ -62,12 +56,7 @@ const oneTimeFor = 24 * 24 * time.Hour
 
 // acceptedObjects returns the documents of one kind whose names show a key that may add entries.
 func (s *EntrySet) acceptedObjects(kind string) []history.Object {
-	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool { return !s.accepts(s.release.Rights.SignerOf(o)) })
-}
-
-func (s *EntrySet) accepts(signer string) bool {
-	r := s.release
-	return r.TrustOf(signer) == history.Full || signer == s.EntriesBy && r.Rights.MayAddEntries(signer, r.Name)
+	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool { return !s.release.AcceptsEntries(s.SetID, s.release.Rights.SignerOf(o)) })
 }
 
 // ReadCopies reads the machines' copies, once.
@@ -82,7 +71,7 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 	s.copies = map[string]*wire.OrderEach{}
 	s.recent = map[string]*wire.OrderEach{}
 	for _, d := range docs {
-		if !s.accepts(d.Signer) {
+		if !s.release.AcceptsEntries(s.SetID, d.Signer) {
 			continue
 		}
 		maps.Copy(s.copies, d.Doc.Copies)
@@ -106,12 +95,12 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 		return fault.New(fault.Refused, history.CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
 	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
-	entries := map[string]Entry{}
+	entries := map[string]history.Entry{}
 	for _, d := range docs {
-		if !s.accepts(d.Signer) {
+		if !s.release.AcceptsEntries(s.SetID, d.Signer) {
 			continue
 		}
-		part, err := unseal[map[string]Entry](s.shelf, d.Doc.Sealed)
+		part, err := unseal[map[string]history.Entry](s.shelf, d.Doc.Sealed)
 		if err != nil {
 			return err
 		}
@@ -152,7 +141,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if !orderspec.IsEntryName(name) || batch.IsStray(name) && s.release.MachineNamed(name) == nil {
+		if !orderspec.IsEntryName(name) || orderspec.IsStray(name) && s.release.MachineNamed(name) == nil {
 			continue
 		}
 		if orderspec.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
@@ -172,49 +161,55 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 			return nil, fault.Usagef("the entries in %s are larger than %d MiB together", string(dir), maxEntriesBytes>>20)
 		}
 		if known, has := s.ByName[name]; !has {
-			s.ByName[name] = Entry{archive, rand.Text()}
+			s.ByName[name] = history.Entry{archive, rand.Text()}
 			s.Added[name] = s.ByName[name]
-		} else if !batch.SameEntry(known.Archive, archive) {
+		} else if !orderspec.SameEntry(known.Archive, archive) {
 			changed[name] = archive
 		}
 	}
 	return changed, nil
 }
 
-// Source returns the entries for orders. It seals a copy if the depot has none, which store() then adds.
-func (s *EntrySet) Source(ctx context.Context) batch.EachSource {
-	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
-		if err := s.ReadCopies(ctx); err != nil {
-			return nil, err
+// SealedEntry returns the entry for an order, with its name. It seals a copy if the depot has none, which Store then adds.
+func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each *wire.OrderEach, name string, err error) {
+	if err := s.ReadCopies(ctx); err != nil {
+		return nil, "", err
+	}
+	if each := s.copyOf(to.Address, to.Name); each != nil {
+		return each, to.Name, nil
+	}
+	if to.Unjoined == nil {
+		err = s.ReadEntries(ctx)
+	}
+	if to.Unjoined != nil || errors.Is(err, history.ErrNoTeamKey) {
+		name, err = orderspec.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.IsSealedFor(to, name) })
+		if err == nil {
+			each, err = s.storedCopy(to, name)
 		}
-		if each := s.copyOf(to.Address, to.Name); each != nil {
-			return each, nil
-		}
-		if to.Unjoined != nil {
-			return s.storedCopy(to)
-		}
-		err := s.ReadEntries(ctx)
-		if errors.Is(err, history.ErrNoTeamKey) {
-			return s.storedCopy(to)
-		}
-		if err != nil {
-			return nil, err
-		}
-		name, err := s.Choose(to.Name, to.Labels)
-		if err != nil {
-			return nil, err
-		}
-		if each := s.copyOf(to.Address, name); each != nil {
-			return each, nil
-		}
-		e, tag := s.ByName[name], copyTag(to.Address, name)
-		each, err := batch.SealEach(s.EachName, e.Archive, e.Digest, to.Address)
-		if err != nil {
-			return nil, err
-		}
-		s.copies[tag], s.newCopies[tag] = each, each
+		return each, name, err
+	}
+	if err == nil {
+		name, err = s.Choose(to.Name, to.Labels)
+	}
+	if err == nil {
+		each, err = s.sealCopy(to.Address, name)
+	}
+	return each, name, err
+}
+
+func (s *EntrySet) sealCopy(address order.Address, name string) (*wire.OrderEach, error) {
+	if each := s.copyOf(address, name); each != nil {
 		return each, nil
 	}
+	entry := s.ByName[name]
+	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, address)
+	if err != nil {
+		return nil, err
+	}
+	tag := copyTag(address, name)
+	s.copies[tag] = each
+	s.newCopies[tag] = each
+	return each, nil
 }
 
 // copyOf returns nil if nobody has sealed the entry with this name for the address.
@@ -241,11 +236,7 @@ func (s *EntrySet) Choose(machine string, labels map[string]string) (string, err
 }
 
 // storedCopy returns a machine's entry for a command that cannot or must not seal a new copy.
-func (s *EntrySet) storedCopy(to batch.EachReceiver) (*wire.OrderEach, error) {
-	name, err := orderspec.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.IsSealedFor(to, name) })
-	if err != nil {
-		return nil, err
-	}
+func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) (*wire.OrderEach, error) {
 	if each := s.copyOf(to.Address, name); each != nil {
 		return each, nil
 	}
@@ -285,7 +276,7 @@ func (s *EntrySet) Store(ctx context.Context) error {
 		}
 	}
 	r := s.release
-	for _, part := range inParts(s.Added, func(e Entry) int { return len(e.Archive) }) {
+	for _, part := range inParts(s.Added, func(e history.Entry) int { return len(e.Archive) }) {
 		sealed, err := Seal(s.shelf, part)
 		if err != nil {
 			return err
@@ -307,7 +298,7 @@ func (s *EntrySet) Store(ctx context.Context) error {
 // partBytes is the size from which a document takes no further entry. Encoded twice, it still fits into an object.
 const partBytes = 3 << 20
 
-func inParts[T Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
+func inParts[T history.Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
 	room := 0
 	for key, value := range all {
 		if room <= 0 {

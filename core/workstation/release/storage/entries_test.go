@@ -63,7 +63,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	kiosk := batch.EachReceiver{Name: "kiosk", Address: order.Address{Audience: "own"}, OneTime: order.Address{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()
-		each, err := NewEntrySet(s, r, set, now).Source(t.Context())(kiosk)
+		each, _, err := NewEntrySet(s, r, set, now).SealedEntry(t.Context(), kiosk)
 		if f := fault.Of(err); f != nil {
 			if f.Code != orderspec.CodeNoEntry || !strings.Contains(f.Msg, want) || !strings.HasSuffix(f.Hint, ": fleet release sync") {
 				t.Errorf("after %v: want %q, got %s: %s; %s", now.Sub(sealedAt), want, f.Code, f.Msg, f.Hint)
@@ -73,7 +73,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		}
 	}
 
-	entries, err := Seal(s, map[string]Entry{"kiosk": {Archive: []byte("secret")}})
+	entries, err := Seal(s, map[string]history.Entry{"kiosk": {Archive: []byte("secret")}})
 	must(err)
 	h := s.Header(history.KindEntries, r.Name, set.Entries)
 	memberWrites(h, history.EntriesDoc{Header: h, At: now, Sealed: entries})

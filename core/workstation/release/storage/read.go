@@ -46,6 +46,7 @@ func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []s
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.Rings}
+		r.PlaneHasBases = report.Bases
 		r.AddObjects(objects)
 		releases = append(releases, r)
 	}

@@ -203,7 +203,7 @@ func (s *Shelf) CheckMaySeal(ctx context.Context) error {
 }
 
 // Seal encrypts a value for the team's key, and for the members' computers that lack that key.
-func Seal[T history.Body | map[string]Entry](s *Shelf, value T) ([]byte, error) {
+func Seal[T history.Body | map[string]history.Entry](s *Shelf, value T) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
@@ -211,7 +211,7 @@ func Seal[T history.Body | map[string]Entry](s *Shelf, value T) ([]byte, error) 
 	return depot.Seal(append([]string{s.Team.Chain.Key}, s.Team.Chain.Unsealed...), text)
 }
 
-func unseal[T history.Body | map[string]Entry](s *Shelf, sealed []byte) (value T, err error) {
+func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) (value T, err error) {
 	text, err := s.Client.Depot.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
 		return value, s.noKeyError()

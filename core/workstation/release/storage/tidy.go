@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
@@ -23,38 +22,32 @@ func (s *Shelf) Tidy(ctx context.Context, r *history.Release, usage *depot.Usage
 		return s.WriteVerdicts(ctx, r)
 	case err != nil:
 		return err
-	case r.HasRings && !r.IsCrowded(usage):
-		return s.RemoveUnneeded(ctx, r, history.MostGood)
 	}
-	return s.RemoveUnneeded(ctx, r, history.FewestGood)
+	return s.RemoveUnneeded(ctx, r, r.GoodToKeep(usage))
 }
 
-// RemoveUnneeded prunes a release, and keeps the files of this many good versions. A job removes only its own objects. In a
-// team with rings it removes no revision, because that needs an index.
+// RemoveUnneeded prunes a release, and keeps the files of this many good versions. A job removes only its own objects.
 func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int) error {
 	own, err := s.OwnKey(r)
-	if err != nil || !r.IsComplete() {
+	if err != nil {
 		return err
 	}
-	if floor := r.Revision(r.Floor()); floor != nil && (!history.IsGood(floor) || floor.Only && r.Rights.WasNarrowed(floor.Signer)) {
-		return nil // the earlier versions may be needed again
+	isMember := history.IsFull(own.Signer)
+	stays, allowed := r.PlanPruning(good, isMember)
+	if !allowed {
+		return nil
 	}
-	isMember := own.Kind() == wire.SignerFull
-	withFiles := r.Needed(good)
-	revisions := withFiles
 	var oldIndexes []history.Object
-	if r.HasRings && r.Exists() {
-		revisions = r.NeededRevisions(withFiles)
-		if !isMember || len(r.Revisions)-len(revisions) < history.RevisionsPerIndex {
-			revisions = r.Revisions
-		} else if oldIndexes, err = s.writeIndex(ctx, r, revisions); depot.IsFull(err) { // the files can go without an index
-			revisions = r.Revisions
-			oldIndexes = nil
-		} else if err != nil {
-			return err
-		}
+	if stays.NeedsIndex {
+		oldIndexes, err = s.writeIndex(ctx, r, stays.Documents)
 	}
-	unneeded := r.Unneeded(withFiles, revisions)
+	if depot.IsFull(err) { // the files can go without an index
+		stays.Documents = r.Revisions
+		oldIndexes = nil
+	} else if err != nil {
+		return err
+	}
+	unneeded := r.Unneeded(stays.WithFiles, stays.Documents)
 	if !isMember {
 		unneeded = slices.DeleteFunc(unneeded, func(o history.Object) bool { return !r.IsWrittenBy(o, own.Fingerprint) })
 	}
@@ -63,7 +56,7 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 
 // PruneIfDue removes old documents for a member's command that has another purpose, so a failure is only a detail.
 func (s *Shelf) PruneIfDue(ctx context.Context, r *history.Release) {
-	if !r.HasRings || !r.IsComplete() || len(r.Revisions) < history.KeptRevisions+history.RevisionsPerIndex {
+	if !r.HasOldDocuments() {
 		return
 	}
 	err := s.WriteVerdicts(ctx, r)

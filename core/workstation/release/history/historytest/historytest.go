@@ -43,7 +43,7 @@ var Now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Rights has a key of each kind. Its fingerprint is its name.
 var Rights = history.NewRights([]teamlist.Key{
-	{Signer: wire.Signer{Fingerprint: "member"}},
+	{Signer: wire.Signer{Fingerprint: "member", Comment: "member"}},
 	LimitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
 	LimitedKey("uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
 	LimitedKey("narrowed", wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}),

@@ -1,0 +1,129 @@
+package history_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+)
+
+// change alters a release of historytest.WithRings. Those that concern a machine take "stable".
+type change = func(*history.Release)
+
+// row is a situation with the expected answer.
+type row struct {
+	want    string
+	changes []change
+}
+
+func want(answer string, changes ...change) row { return row{answer, changes} }
+
+// ask puts one question to a release in each situation.
+func ask[T any](t *testing.T, revisions string, question func(*history.Release) T, rows map[string]row) {
+	t.Helper()
+	for name, row := range rows {
+		r := historytest.WithRings(strings.Split(revisions, ";")...)
+		historytest.EntriesFrom(r, "member", nil)
+		for _, change := range row.changes {
+			change(r)
+		}
+		if got := fmt.Sprint(question(r)); got != row.want {
+			t.Errorf("%s: got %q, want %q", name, got, row.want)
+		}
+	}
+}
+
+func stable(r *history.Release) *history.Machine { return r.MachineNamed("stable") }
+
+func numbers(revisions []*history.Revision) (list []int64) {
+	for _, v := range revisions {
+		list = append(list, v.Number)
+	}
+	return list
+}
+
+func edit(number int64, f func(*history.Revision)) change {
+	return func(r *history.Release) { f(r.Revision(number)) }
+}
+
+func state(number int64, state string) change {
+	return edit(number, func(v *history.Revision) { v.State = state })
+}
+
+func signedBy(number int64, key string) change {
+	return edit(number, func(v *history.Revision) { v.Signer = key })
+}
+
+func forgotten(number int64) change { return edit(number, func(v *history.Revision) { v.Batch = nil }) }
+
+func withoutRings(number int64) change {
+	return edit(number, func(v *history.Revision) { v.Rings = false })
+}
+
+func removal(number int64) change { return edit(number, func(v *history.Revision) { v.Version = "" }) }
+
+func damaged(number int64) change {
+	return edit(number, func(v *history.Revision) { v.Content, v.Unreadable = nil, errors.New("damaged") })
+}
+
+func verdict(number int64, key, state string) change {
+	return edit(number, func(v *history.Revision) {
+		v.Verdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: state}, Signer: key}
+	})
+}
+
+func selects(number int64, selector string) change {
+	return func(r *history.Release) {
+		v := r.Revision(number)
+		v.Scope = []byte(selector)
+		v.Content.Machines.Selector = selector
+		r.SetBody(v, *v.Content)
+	}
+}
+
+func stores(kind string, number int64, key string) change {
+	return func(r *history.Release) {
+		r.Objects = append(r.Objects, history.Object{Kind: kind, Number: number, Signer: history.SignerTag(key)})
+	}
+}
+
+func gap(number int64) change {
+	return func(r *history.Release) { r.Gaps = []history.Gap{{Number: number}} }
+}
+
+func oldTeam(r *history.Release) { r.HasRings = false }
+
+func labelled(key, value string) change {
+	return func(r *history.Release) { stable(r).Labels[key] = value }
+}
+
+func reports(f func(*wire.ReleaseMachine)) change {
+	return func(r *history.Release) { f(&stable(r).Report) }
+}
+
+func has(number int64) change {
+	return func(r *history.Release) {
+		v := r.Revision(number)
+		stable(r).Report.Rings = true
+		stable(r).Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), Entry: v.Entries}}
+	}
+}
+
+// ordered adds a waiting order for a revision, after these edits.
+func ordered(number int64, edits ...func(*wire.OrderRecord)) change {
+	return func(r *history.Release) {
+		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(r.Revision(number).Mark()), Batch: r.Revision(number).BatchID()}
+		for _, f := range edits {
+			f(&o)
+		}
+		stable(r).Report.Orders = append(stable(r).Report.Orders, o)
+	}
+}
+
+func ofOtherRelease(o *wire.OrderRecord) { o.Release.Name = "base" }
+func ofNoRelease(o *wire.OrderRecord)    { o.Release = nil }
+func expired(o *wire.OrderRecord)        { o.State = wire.OrderExpired }

@@ -1,0 +1,137 @@
+package planner
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Method is how a rollback ends the version that its machines leave.
+type Method int
+
+// Values of Method.
+const (
+	Returns          Method = iota // a later number outranks the version
+	Aborts                         // its rollout ends, and only the machines of ToRollBack get orders
+	AbortsAndReturns               // its rollout ends, and all selected machines get orders
+)
+
+// Method chooses how to carry out the rollback.
+func (rollback Rollback) Method(r *history.Release) Method {
+	switch {
+	case !CanAbort(r, rollback):
+		return Returns
+	case LeavesGoodVersion(r, rollback):
+		return AbortsAndReturns
+	}
+	return Aborts
+}
+
+// EndsVersion reports whether an abort ends the bad version for all its machines, and returns the verdict for that.
+func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bool) {
+	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
+	if rollback.From.State == history.Failed {
+		verdict.State = history.Failed
+	}
+	return verdict, rollback.From.HasEnded() || CoversRing(r, rollback)
+}
+
+// LimitedTo returns the rollback of an abort, for a result of ToRollBack that is not empty.
+func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machine) Rollback {
+	if CoversRing(r, rollback) {
+		rollback.aborts = rollback.From.Number
+	}
+	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
+	if sparesSome && len(machines) <= wire.MaxAboutNames {
+		rollback.For = rollback.For.LimitedTo(machines)
+		if own, err := VersionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // the spared machines may have an earlier version
+			rollback.To = own
+		}
+	}
+	return rollback
+}
+
+// Body returns the sealed part of the rollback's revision.
+func (rollback Rollback) Body() *history.Body {
+	work := *rollback.To.Content
+	work.Machines = rollback.For
+	return &work
+}
+
+// Complete makes a new revision with that body the rollback, and returns its batch.
+func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Delivery {
+	from, previous := rollback.From, rollback.To
+	v.Rollback = true
+	v.Files = previous.Files
+	v.SetID = previous.SetID
+	v.Reach = cmp.Or(previous.Base, previous).Reach
+	if previous.AuthorKey() != v.Signer {
+		v.Author = previous.AuthorKey()
+	}
+	if !history.IsGood(from) { // if the command repeats an unfinished rollback, the new rollback takes its place
+		v.Aborts = cmp.Or(rollback.aborts, from.Aborts)
+	}
+	v.TakesBack = max(from.TakesBack, previous.TakesBack)
+	if from.HidesEarlier() && IsLeftBy(r, rollback) {
+		v.TakesBack = from.Mark().Number
+	}
+	d := NewDelivery(v, history.Filter(r.Machines, r.WithinReach(v, v.Selects)))
+	d.Typed = rollback.Typed
+	d.RenewExpiry(r.Rights.Now)
+	return d
+}
+
+// AddAbort adds the machines of an abort that get no order.
+func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
+	if IsRolledBack(r, rollback.From) {
+		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
+	}
+	for _, m := range p.Unlisted(r.MachinesOf(rollback.For)) {
+		if waiting := WaitingForVersion(m, rollback.From); len(waiting) > 0 {
+			p.AddCancellations(m, waiting)
+		} else if r.IsFrozen(m) {
+			p.Add(m, Outcome{Effect: FrozenEffect(m, r.Name)})
+		}
+	}
+}
+
+// Doubt says why the person may not have meant a rollback with this preview, or returns "".
+func (rollback Rollback) Doubt(r *history.Release, p *Preview) string {
+	if rollback.Exact {
+		return ""
+	}
+	return cmp.Or(DoubtSecondRollback(r, rollback), DoubtFrozenRollback(r, p))
+}
+
+// PendingRollback returns new orders for the selected machines that have yet to begin a good rollback, so that repeating the
+// command can give them another window. It returns nil if there are none. "typed" can be nil, and "to" can be empty.
+func PendingRollback(r *history.Release, typed *history.Selection, to string) *Delivery {
+	v := r.Latest()
+	machines := r.Machines
+	all := r.Candidates()
+	if typed != nil {
+		machines, _ = typed.ChooseTyped(r.Machines) // the rollback reports a mistake
+		v = history.Find(all, func(v *history.Revision) bool { return slices.ContainsFunc(machines, v.Selects) })
+		if slices.ContainsFunc(machines, func(m *history.Machine) bool { return cmp.Or(all.Assign(m).Latest, v) != v }) {
+			return nil // another ring may still need its rollback
+		}
+	}
+	if !r.IsComplete() || v == nil || !v.IsRollback() || !history.IsGood(v) || cmp.Or(to, v.Version) != v.Version || checkInstallable(r, v) != nil {
+		return nil
+	}
+	d := newCatchUp(v, history.Filter(machines, func(m *history.Machine) bool {
+		o := m.OrderFor(v)
+		waits := o != nil && o.State == wire.OrderWaiting
+		return all.Assign(m).Latest == v && (waits || m.LacksVersion(v))
+	}), r.Rights.Now)
+	if typed != nil {
+		d.Typed = *typed
+	}
+	d.DropFrozen(r)
+	if len(d.Machines) == 0 {
+		return nil
+	}
+	return d
+}

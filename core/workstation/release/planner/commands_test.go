@@ -1,0 +1,396 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// command is one line of a story: a verb, its words, and flags such as --window=sun.
+type command struct {
+	verb  string
+	words []string
+	flags map[string]string
+}
+
+func (c command) has(flag string) bool {
+	_, has := c.flags[flag]
+	return has
+}
+
+func (c command) window() orderspec.Window {
+	return orderspec.Window{Daily: c.flags["window"], DailySet: c.has("window")}
+}
+
+// selectionOf reads one selector, or names. It returns nil for no words.
+func selectionOf(words []string) *history.Selection {
+	switch {
+	case len(words) == 0:
+		return nil
+	case strings.Contains(words[0], "="):
+		return &history.Selection{Selector: words[0]}
+	}
+	return &history.Selection{Names: words}
+}
+
+// play runs commands with semicolons between them. It returns what the last command has done, or the code of its error.
+func (tm *team) play(story string) string {
+	commands := map[string]func(command) error{"publish": tm.publish, "promote": tm.promote, "back": tm.back, "retry": tm.retry,
+		"sync": tm.sync, "again": tm.again, "ls": tm.list, "label": tm.label, "set": tm.setVersion}
+	for line := range strings.SplitSeq(story, ";") {
+		words := strings.Fields(line)
+		if len(words) == 0 {
+			continue
+		}
+		c := command{verb: words[0], flags: map[string]string{}}
+		for _, word := range words[1:] {
+			if flag, is := strings.CutPrefix(word, "--"); is {
+				name, value, _ := strings.Cut(flag, "=")
+				c.flags[name] = value
+			} else {
+				c.words = append(c.words, word)
+			}
+		}
+		tm.log = nil
+		if run := commands[c.verb]; run == nil {
+			tm.changeMachines(c)
+		} else if err := run(c); err != nil {
+			tm.logf("error %s", fault.CodeOf(err))
+		}
+	}
+	return strings.Join(tm.log, "; ")
+}
+
+func (tm *team) publish(c command) error {
+	r := tm.r
+	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{Selector: "role=kiosk"}), Only: c.has("only")}
+	draft.Scope = []byte(draft.Machines.String())
+	draft.WindowChosen = c.has("window")
+	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: draft.Machines}
+	if c.has("each") {
+		work.Work.Each = "each"
+	}
+	key, _ := teamlist.FindKey(r.Rights.Keys, cmp.Or(c.flags["as"], "member"))
+	machines, err := draft.Choose(r, key)
+	if err := cmp.Or(err, new(c.window()).ApplyDaily(&work.Work), draft.CheckMayBringBack(r, key)); err != nil {
+		return err
+	}
+	if earlier := draft.earlierPublication(r); earlier != nil && draft.repeats(r, earlier) {
+		repeat, err := PlanRepetition(r, earlier, draft, work, machines, r.Rights.Now)
+		if err == nil {
+			tm.logf("repeats %d, %d warnings", earlier.Number, len(repeat.WindowWarnings()))
+			tm.send(repeat.Delivery)
+		}
+		return err
+	}
+	v := tm.newRevision(draft.Version, work)
+	d, err := draft.Complete(r, v, machines)
+	if err != nil {
+		return err
+	}
+	if c.has("each") {
+		tm.storeSet(v, archivesOf(c.flags["each"]))
+	}
+	return tm.storeAndSend(d, c)
+}
+
+func (tm *team) promote(c command) error {
+	p, err := ChoosePromotion(tm.r, c.words[0], selectionOf(c.words[1:]))
+	if err != nil || p.Done {
+		return err
+	}
+	if p.Doubt != "" {
+		tm.logf("doubt")
+	}
+	opts := PromoteOptions{Pacing: func(int, bool) wire.Pacing { return wire.Pacing{} }, Window: new(c.window())}
+	work, err := p.Body(tm.r, opts)
+	return cmp.Or(err, tm.storeAndSend(p.Complete(tm.r, tm.newRevision(p.Version.Version, work), opts), c))
+}
+
+func (tm *team) back(c command) error {
+	r, typed := tm.r, selectionOf(c.words)
+	if d := PendingRollback(r, typed, c.flags["to"]); d != nil && c.has("window") {
+		_, err := d.ChooseWindow(r, c.window())
+		tm.logf("hurries")
+		tm.send(d)
+		return err
+	}
+	rollback, err := ChooseRollback(r, typed)
+	if c.has("to") {
+		rollback, err = ChooseRollbackTo(r, c.flags["to"], *typed)
+	}
+	if err != nil {
+		return err
+	}
+	if rollback.Doubt(r, new(Preview)) != "" {
+		tm.logf("doubt")
+	}
+	method, machines := rollback.Method(r), ToRollBack(r, rollback)
+	if method != Returns {
+		if verdict, ends := rollback.EndsVersion(r); ends {
+			rollback.From.Verdict = &history.SignedVerdict{Doc: verdict, Signer: "member"}
+			tm.end(rollback.From, verdict.State)
+			tm.logf("aborts %s", rollback.From.Version)
+		}
+	}
+	if method == Aborts {
+		if len(machines) == 0 {
+			return nil
+		}
+		rollback = rollback.LimitedTo(r, machines)
+	}
+	d := rollback.Complete(r, tm.newRevision(rollback.To.Version, rollback.Body()))
+	notes, err := d.ChooseWindow(r, c.window())
+	if len(notes) > 0 {
+		tm.logf("waits")
+	}
+	return cmp.Or(err, tm.storeAndSend(d, c))
+}
+
+// retry takes the number of a revision, and the machines whose orders it repeats.
+func (tm *team) retry(c command) error {
+	repeats := map[string]bool{}
+	for _, name := range c.words[1:] {
+		repeats[name] = true
+	}
+	d, err := PlanRetry(tm.r, tm.revision(c.words[0]).Batch, repeats, RetryOptions{Window: new(c.window())}, tm.r.Rights.Now)
+	if err == nil {
+		tm.send(d)
+	}
+	return err
+}
+
+func (tm *team) revision(number string) *history.Revision {
+	n, _ := strconv.ParseInt(number, 10, 64)
+	return tm.r.Revision(n)
+}
+
+func (tm *team) sync(c command) error {
+	req := Request{Failed: c.has("failed")}
+	if len(c.words) > 0 {
+		req.Only = map[string]bool{c.words[0]: true}
+		req.ChangedLabels = []string{standing.FreezeLabel, standing.WindowLabel}
+	}
+	if c.has("kept") {
+		req.Kept = map[int64]bool{tm.revision(c.flags["kept"]).Number: true}
+	}
+	return tm.runSync(req, c)
+}
+
+func (tm *team) again(c command) error {
+	req := Request{Again: selectionOf(c.words), Only: map[string]bool{}, Window: c.window()}
+	machines, err := ChooseAgain(tm.r, *req.Again, c.has("each"))
+	if err != nil {
+		return err
+	}
+	for _, m := range machines {
+		req.Only[m.ID] = true
+	}
+	if c.has("each") {
+		content, _ := Replace(tm.r, machines, archivesOf(c.flags["each"]))
+		tm.storeReplacement(content)
+	}
+	return tm.runSync(req, c)
+}
+
+var reasonNames = map[Reason]string{NotSelected: "unselected", VersionCancelled: "cancelled", Frozen: "frozen", ForeignEntry: "foreign",
+	ReplacedEntry: "replaced", OtherWindow: "window", OtherAuthor: "author", Asked: "asked"}
+
+// runSync stops after the step that --cut names: "copies" or "cancellations".
+func (tm *team) runSync(req Request, c command) error {
+	moves, err := FindMoves(tm.r, req, tm)
+	p := New(tm.r, req)
+	p.Moves = moves
+	p.AtPlane = map[string]*history.Machine{}
+	for _, m := range p.Affected() { // --plane=NAME gives it the labels of that machine there
+		p.AtPlane[m.ID] = tm.r.MachineNamed(c.flags["plane"])
+	}
+	for _, content := range p.Copies() {
+		tm.storeReplacement(content)
+	}
+	if err != nil || c.flags["cut"] == "copies" {
+		return err
+	}
+
+	plan, err := p.Sync()
+	for _, miss := range plan.Missed {
+		tm.logf("%s %s", miss.Machine, miss.Error.Code)
+	}
+	for _, each := range plan.Cancellations {
+		cancel(each.Machine, each.Order)
+		tm.logf("%s loses %s (%s)", each.Machine.Name, cmp.Or(each.Order.Release.Version, "removal"), reasonNames[each.Reason])
+	}
+	if c.has("cut") {
+		return err
+	}
+	for _, d := range plan.Deliveries {
+		if plan.TakesWindow(d) {
+			d.ChooseWindow(tm.r, req.Window)
+		}
+		tm.send(d)
+	}
+	return err
+}
+
+// list logs what needs attention. With a name, it logs that machine's state instead.
+func (tm *team) list(c command) error {
+	sum, err := Summarize(tm.r)
+	Diagnose(tm.r, tm, &sum)
+	for _, m := range sum.Machines {
+		var obstacle string
+		if m.Obstacle != nil {
+			obstacle = m.Obstacle.Code
+		}
+		if slices.Contains(c.words, m.Name) {
+			tm.logf("%s, target %s, %s", m.State, cmp.Or(m.Target, "none"), cmp.Or(m.Why, "-"))
+		} else if len(c.words) == 0 && m.Remedy+m.ForeignEntry+obstacle != "" {
+			tm.logf("%s: %s %s %s", m.Name, m.Remedy, m.ForeignEntry, obstacle)
+		}
+	}
+	if len(c.words) > 0 {
+		return err
+	}
+	for _, name := range sum.Outdated {
+		tm.logf("%s: outdated", name)
+	}
+	for _, v := range sum.Unsent {
+		tm.logf("%s unsent %v", v.Version, v.Args)
+	}
+	for _, halt := range sum.Halts {
+		tm.logf("%s halts %v, back %v", halt.Version, halt.Waiting, halt.Back.Args)
+	}
+	if sum.BackArgs != nil {
+		tm.logf("back %v", sum.BackArgs)
+	}
+	if sum.Problem != nil {
+		tm.logf("%s", sum.Problem.Code)
+	}
+	return err
+}
+
+// label only stores the labels, like a command that is cut off before its sync.
+func (tm *team) label(c command) error {
+	m := tm.machine(c.words[0])
+	for _, label := range c.words[1:] {
+		if key, value, sets := strings.Cut(label, "="); sets {
+			m.Labels[key] = value
+		} else {
+			delete(m.Labels, strings.TrimSuffix(label, "-"))
+		}
+	}
+	return nil
+}
+
+// setVersion takes the number of a revision, and a state or one of the words below.
+func (tm *team) setVersion(c command) error {
+	r, v := tm.r, tm.revision(c.words[0])
+	switch c.words[1] {
+	case "held":
+		v.Held = history.HeldError(v, "its author has left")
+	case "adopted":
+		v.Signer = "promoted"
+	case "by": // the third word is the key that has stored its entries
+		v.EntriesBy = c.words[2]
+		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, Signer: history.SignerTag(v.EntriesBy)})
+	case "removal":
+		v.Version, v.State = "", history.Good
+	case "secret-env":
+		v.Content.Env = map[string]wire.Exact{"TOKEN": "1"}
+	case "forgotten":
+		v.Batch = nil
+	case "damaged":
+		v.Content, v.Unreadable = nil, fault.New(fault.Failure, "damaged", "it is damaged")
+	case "sealed":
+		v.Content, v.Unreadable = nil, fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey)
+	case "pruned":
+		delete(tm.entries, v.Entries)
+		r.Objects = slices.DeleteFunc(r.Objects, func(o history.Object) bool { return o.Number == v.Entries })
+	case "missing", "lost": // a member has accepted the second
+		r.Revisions = slices.DeleteFunc(r.Revisions, func(other *history.Revision) bool { return other == v })
+		r.Gaps = []history.Gap{{Number: v.Number}}
+		if c.words[1] == "lost" {
+			r.Indexes = append(r.Indexes, r.IndexWithoutGaps(history.Header{Number: r.NextNumber(r.Rights.Now)}, 0))
+			r.Gaps = nil
+		}
+	default:
+		v.State = c.words[1]
+	}
+	return nil
+}
+
+// changeMachines applies a verb to the named machines, or to all.
+func (tm *team) changeMachines(c command) {
+	if len(c.words) == 0 {
+		c.words = history.NamesOf(tm.r.Machines)
+	}
+	for _, name := range c.words {
+		switch m := tm.machine(name); c.verb {
+		case "install":
+			tm.finish(m, 0)
+		case "fail":
+			tm.finish(m, 1)
+		case "crash":
+			for i := range m.Report.Has {
+				m.Report.Has[i].Unhealthy = true
+			}
+		case "stop-check":
+			m.Report.Has[0].CheckStopped = true
+		case "other-release":
+			other := wire.ReleaseMark{Name: "base", Version: "v1", Number: 1}
+			m.Report.Has = append(m.Report.Has, wire.MachineRelease{ReleaseMark: other})
+		case "other-order":
+			m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: wire.OrderWaiting, Release: &wire.ReleaseMark{Name: "base", Number: 99}})
+		case "no-entry-number":
+			m.Report.Has[0].Entry = 0
+		case "old-agent":
+			m.Report.Rings = false
+		case "old-plane":
+			tm.r.PlaneHasRings, tm.r.PlaneHasBases = false, false
+		case "old-team":
+			tm.r.HasRings = false
+		case "no-basis":
+			eachOrder(m, func(o *wire.OrderRecord) { o.Basis = nil })
+		case "waits":
+			eachOrder(m, func(o *wire.OrderRecord) { o.WaitsFor = strings.Split(c.flags["for"], ",") })
+		case wire.OrderCancelled, wire.OrderExpired, wire.OrderRefused, wire.OrderRunning:
+			eachOrder(m, func(o *wire.OrderRecord) { o.State, o.Code = c.verb, c.flags["code"] })
+		default:
+			panic("unknown command " + c.verb)
+		}
+	}
+}
+
+// stories has, by its name, each story with the result of its last command.
+type stories map[string][2]string
+
+// check plays each story after a common beginning.
+func (all stories) check(t *testing.T, beginning string) {
+	t.Helper()
+	for name, story := range all {
+		if got := newTeam().play(beginning + story[0]); got != story[1] {
+			t.Errorf("%s: got %q, want %q", name, got, story[1])
+		}
+	}
+}
+
+// ask plays each story after a common beginning, and compares the answer to a question instead of the last command's result.
+func ask[T any](t *testing.T, beginning string, question func(*team) T, all stories) {
+	t.Helper()
+	for name, story := range all {
+		tm := newTeam()
+		tm.play(beginning + story[0])
+		if got := fmt.Sprint(question(tm)); got != story[1] {
+			t.Errorf("%s: got %q, want %q", name, got, story[1])
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package planner
+
+import (
+	"cmp"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Request is what a person asks of a sync. With the zero value, the stored facts alone decide.
+type Request struct {
+	Failed   bool // repeat orders that have failed
+	WithEach bool
+	Only     map[string]bool // the IDs of the machines; nil for all
+	// Again, unless it is nil, selects machines that install their version once more.
+	Again  *history.Selection
+	Window orderspec.Window // only its Daily counts, and only with Again
+	// Kept has the numbers of the versions whose checks and orders should get their new author before the former key ends.
+	Kept map[int64]bool
+	// ChangedLabels has the keys that the command has set or removed. It counts only for orders without a basis.
+	ChangedLabels []string
+}
+
+// Concerns reports whether the request is for a machine.
+func (req Request) Concerns(m *history.Machine) bool { return req.Only == nil || req.Only[m.ID] }
+
+// mayOrder is false for a machine that has failed, unless the person asks. Otherwise cron would repeat a failure for ever.
+func (req Request) mayOrder(m MachineState) bool {
+	return m.State != standing.Failed || req.Failed || req.Again != nil
+}
+
+// Planner decides for the machines of one release. Its methods change nothing.
+type Planner struct {
+	Request
+	// Moves is the result of FindMoves. Without it, no machine counts as moved.
+	Moves map[string]Move
+	// AtPlane has, by ID, the machines of Affected with the names and labels that the plane has. It can be nil.
+	AtPlane map[string]*history.Machine
+
+	r           *history.Release
+	all         history.Candidates
+	memberships history.Candidates // nil if no machine may leave
+	unhealthy   map[int64]bool     // see unhealthyEverywhere
+}
+
+// New returns the planner for a release, at the time at which the release was read.
+func New(r *history.Release, req Request) *Planner {
+	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), unhealthy: unhealthyEverywhere(r)}
+}
+
+// Reason says why a machine gets or loses an order. The package's doc has the rule for each value.
+type Reason string
+
+// Reasons for cancelling a waiting order.
+const (
+	NotSelected      Reason = "the machine's labels no longer call for it"
+	VersionCancelled Reason = "the version was cancelled or taken back"
+	Frozen           Reason = "the machine is frozen"
+	ForeignEntry     Reason = "its entry belongs to a label that the machine has lost"
+	ReplacedEntry    Reason = "its entry was replaced"
+	OtherWindow      Reason = "the machine has another window"
+	OtherAuthor      Reason = "the version has another author"
+)
+
+// Reasons for an order. Asked, ReplacedEntry, OtherAuthor and NotSelected can have both effects.
+const (
+	Asked        Reason = "the command asks for a new order"
+	Behind       Reason = "the machine lacks its good version"
+	Missed       Reason = "the machine has missed the version that is being tried"
+	Hotfix       Reason = "the machine's hotfix needs a new order"
+	CheckStopped Reason = "the check has stopped"
+)
+
+// Disputed is the reason for leaving a machine alone.
+const Disputed Reason = "the plane has other labels for the machine than this computer"
+
+// Decision is one action on one machine.
+type Decision struct {
+	Action  Action
+	Reason  Reason
+	Version *history.Revision // for Installs and RenewsCheck
+	Order   wire.OrderRecord  // for CancelsOrder
+}
+
+// Decide returns what a sync does to one machine: first the cancellations, and then the orders that it lacks after them.
+func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
+	if p.isDisputed(m) {
+		return []Decision{{Action: Skipped, Reason: Disputed}}
+	}
+	cancelled := map[string]bool{}
+	for _, o := range m.WaitingFor(p.r.Name) {
+		if reason := p.whyOutdated(m, o); reason != "" {
+			decisions = append(decisions, Decision{Action: CancelsOrder, Reason: reason, Order: o})
+			cancelled[o.ID] = true
+		}
+	}
+	if p.mustForget(m) {
+		decisions = append(decisions, Decision{Action: Leaves, Reason: NotSelected})
+	}
+	m = m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.countsAsOutdated(o) })
+	if a := p.all.Assign(m); a.Latest != nil {
+		decisions = append(decisions, p.ordersFor(stateOf(p.r, m, a))...)
+	}
+	return decisions
+}
+
+// ordersFor returns the orders that a machine lacks.
+func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
+	if m.Lacks && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) {
+		orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: m.Target})
+	}
+	if v := cmp.Or(m.current(), p.keptMeanwhile(m)); v != nil {
+		if action, reason := p.decideRepair(m, v); action != Unchanged {
+			orders = append(orders, Decision{Action: action, Reason: reason, Version: v})
+		}
+	}
+	if m.Renew && m.Latest.Batch != nil {
+		orders = append(orders, Decision{Action: Installs, Reason: Missed, Version: m.Latest})
+	}
+	if v := p.outdatedHotfix(m); v != nil {
+		orders = append(orders, Decision{Action: Installs, Reason: Hotfix, Version: v})
+	}
+	return orders
+}
+
+// outdatedHotfix returns the hotfix whose order fleet has cancelled, or nil. The plane's word is not enough to override a
+// freeze, so the signed version must say so too.
+func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
+	o := m.OrderFor(m.Latest)
+	if !m.frozen || !standing.IsOutdated(o) {
+		return nil
+	}
+	v := p.r.RevisionOf(*o)
+	if !isHotfix(*o, v, m.Machine) || !overridesFreeze(v, m.Machine) {
+		return nil
+	}
+	if history.IsGood(v) || (v.State == history.Unproven && v.Batch != nil) {
+		return v
+	}
+	return nil
+}
+
+// keptMeanwhile returns the version that a machine keeps while its update waits for a window or for the version's health, so
+// that a repair need not wait too. It returns nil if the update does not wait, or if the machine cannot install that version again.
+func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
+	isBehind := m.Target != nil && m.Target.Content != nil && m.Has.Number < m.Target.Mark().Number
+	if !isBehind || !m.Report.Rings {
+		return nil
+	}
+	hasWindow := m.Labels[standing.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
+	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
+	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
+	waitsForHealth := p.unhealthy[m.Target.Mark().Number] && !isNamed
+	if !waitsForWindow && !waitsForHealth {
+		return nil
+	}
+	v := p.r.GoodVersionOn(m.Machine)
+	if v == nil || !v.Selects(m.Machine) { // the version of a former ring must not get the new ring's secret
+		return nil
+	}
+	if checkInstallable(p.r, v) != nil {
+		return nil
+	}
+	return v
+}
+
+// checkInstallable returns an error unless a member may sign orders that install a version.
+func checkInstallable(r *history.Release, v *history.Revision) error {
+	if err := cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v)); err != nil {
+		return err
+	}
+	return r.CheckFiles(v)
+}
+
+// decideRepair says which order a machine needs for the version that it already has.
+func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Action, Reason) {
+	lastRepair := m.RepeatOf(p.r.Name)
+	mayRepair := !standing.IsOpen(lastRepair) && !standing.HasFailed(lastRepair)
+	switch {
+	case p.Again != nil, p.Failed && standing.HasFailed(lastRepair):
+		return Installs, Asked
+	case mayRepair && lacksEntry(p.r, m.Machine): // only the deploy script can install a new secret
+		return Installs, ReplacedEntry
+	case mayRepair && m.Has.CheckStopped:
+		return RenewsCheck, CheckStopped
+	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.Rings: // an older agent knows no authors
+		return RenewsCheck, OtherAuthor
+	}
+	return Unchanged, ""
+}

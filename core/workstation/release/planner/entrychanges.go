@@ -1,0 +1,164 @@
+package planner
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// EntryChanges has the names of the entries that a command replaces.
+type EntryChanges struct {
+	Changed  []string
+	Returned []string // those among them whose new content an earlier entry has had
+}
+
+// Compare adds an entry if its content differs from the present entry. It skips a first entry, and sets that cannot be read.
+func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next NamedEntry) {
+	if present.Name == "" || next.Name == "" || orderspec.SameEntry(present.Archive, next.Archive) || slices.Contains(c.Changed, next.Name) {
+		return
+	}
+	c.Changed = append(c.Changed, next.Name)
+	wasRetired := func(source *history.Revision) bool {
+		if source.Entries != source.Number || source.Number >= r.OriginOf(present.Source.Entries) {
+			return false
+		}
+		entries, _ := sets.Entries(source)
+		return slices.ContainsFunc([]string{next.Name, present.Name}, func(name string) bool {
+			return entries[name].Archive != nil && orderspec.SameEntry(entries[name].Archive, next.Archive)
+		})
+	}
+	if slices.ContainsFunc(r.Revisions, wasRetired) {
+		c.Returned = append(c.Returned, next.Name)
+	}
+}
+
+// Replaces is Compare for --again --each. It reports whether the machine gets other content. The entry of a label does not
+// replace a machine's own entry.
+func (c *EntryChanges) Replaces(r *history.Release, sets Sets, m MachineState, next NamedEntry) bool {
+	present, _ := EntryOf(r, sets, m.Target, m.Machine) // an entry that cannot be read counts as changed
+	if present.Name == m.Name && next.Name != m.Name {
+		return false
+	}
+	c.Compare(r, sets, present, next)
+	return !orderspec.SameEntry(present.Archive, next.Archive)
+}
+
+// Doubt returns the warning about Returned, or "".
+func (c *EntryChanges) Doubt() string {
+	if len(c.Returned) == 0 {
+		return ""
+	}
+	return "these entries return to a value that was replaced: " + strings.Join(nameset.Fold(c.Returned), ", ")
+}
+
+// AddEntryChanges names the entries that a new revision replaces, for its machines and for future machines.
+func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
+	v := d.Version
+	all := r.Candidates()
+	hasOwnEach := v.Entries == v.Number
+	if checkReadable(all) != nil {
+		last := history.Find(r.Revisions, func(other *history.Revision) bool { return other.Entries == other.Number && other.CopiedFrom == 0 })
+		if hasOwnEach && last != nil && last.NewEntries {
+			p.AddDoubt(fmt.Sprintf("%s has replaced entries of %s, and a job cannot check that --each has the new ones", r.Rights.PersonOf(last.Signer), r.Name))
+		}
+		return
+	}
+	var changes EntryChanges
+	compare := func(before *history.Revision, name string, m *history.Machine) {
+		if before != nil && before.Entries != v.Entries { // the orders report the errors
+			present, _ := readEntry(r, sets, before, name, m)
+			next, _ := readEntry(r, sets, v, name, m)
+			changes.Compare(r, sets, present, next)
+		}
+	}
+	for _, m := range d.Machines {
+		compare(all.Assign(m).Target, m.Name, m)
+	}
+	if hasOwnEach {
+		entries, _ := sets.Entries(v)
+		before := history.Find(all, func(other *history.Revision) bool { return history.IsGood(other) && bytes.Equal(other.Scope, v.Scope) })
+		for name := range entries {
+			compare(before, name, r.MachineNamed(name))
+		}
+	}
+	if len(changes.Changed) > 0 {
+		p.Warnings = append(p.Warnings, "these entries change: "+strings.Join(nameset.Fold(changes.Changed), ", "))
+	}
+	p.AddDoubt(changes.Doubt())
+}
+
+// CheckOnlyAdds returns an error if the directory of a plain --each would change a machine's entry. "differing" has the archives
+// that differ from the version's own set. The result has the names among them that no machine has.
+func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
+	var changed []string
+	for _, name := range slices.SortedFunc(maps.Keys(differing), nameset.Compare) {
+		current, err := EntryNamed(r, sets, v, name)
+		switch {
+		case err != nil:
+			return nil, err
+		case orderspec.SameEntry(current.Archive, differing[name]):
+		case !r.HasMachineFor(name):
+			unused = append(unused, name)
+		default:
+			changed = append(changed, name)
+		}
+	}
+	if len(changed) == 0 {
+		return unused, nil
+	}
+	sync := []string{"release", "sync", r.Name, "--each", dir}
+	again := slices.Clone(sync)
+	selection := nameset.Fold(changed)
+	if i := slices.IndexFunc(changed, orderspec.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
+		selection = changed[i : i+1]
+	}
+	for _, names := range selection {
+		again = append(again, "--again", names)
+	}
+	return nil, fault.New(fault.Refused, CodeDiffers, "the version has other entries for %s", view.Names(changed)).
+		WithSteps(
+			remedy.Fix("to replace them first", again...).Then(sync...),
+			remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),
+		)
+}
+
+// SetsToExtend returns the versions whose sets get the new entries of fleet release sync --each. The first one is the latest.
+func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
+	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
+		return nil, err
+	}
+	// A held version of another ring gets no orders, so it must not keep the entries from the other versions.
+	usable := slices.DeleteFunc(r.InForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
+	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
+	if len(versions) == 0 {
+		return nil, ErrNoEntries(r.Latest())
+	}
+	for _, v := range versions { // after a rollback, a later set has replaced the version's own
+		for _, source := range r.SetsFor(v, nil) {
+			if source.Entries > v.Entries && !source.NewEntries && r.CheckEntries(source) == nil {
+				versions = append(versions, source)
+			}
+		}
+	}
+	return versions, r.CheckNotHeld(versions[0])
+}
+
+// NextVersionsOfJobs returns stand-ins for the versions without --each that a job can publish next.
+func NextVersionsOfJobs(r *history.Release) (next []*history.Revision) {
+	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
+		if before != nil && before.Entries != 0 && r.CheckEntries(before) == nil {
+			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.Head() + 1}, SetID: before.SetID}})
+		}
+	}
+	return next
+}

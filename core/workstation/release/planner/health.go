@@ -1,0 +1,56 @@
+package planner
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// The plane holds the orders of a version that is unhealthy everywhere, because no command runs when a machine returns. The
+// planner only marks the orders that are exempt, and tells the person.
+
+// unhealthyEverywhere says, by the number of each installed version, whether its check fails on all machines that have it.
+func unhealthyEverywhere(r *history.Release) map[int64]bool {
+	fails := map[int64]bool{}
+	for _, m := range r.Machines {
+		has := m.Installed(r.Name)
+		if soFar, seen := fails[has.Number]; !m.IsRetired() && (soFar || !seen) {
+			fails[has.Number] = standing.FailsCheck(has)
+		}
+	}
+	return fails
+}
+
+// isUrgent returns wire.OrderBasis.Urgent.
+func (d *Delivery) isUrgent(m *history.Machine) bool {
+	return d.Version.IsRollback() || d.Typed.NamesMachine(m) || (d.again != nil && d.again.NamesMachine(m))
+}
+
+// Halt is a version whose orders the plane holds, because its check fails on each machine that has it.
+type Halt struct {
+	Version string
+	Waiting []string  // the names of the machines
+	Back    *BackHint // nil if there is no rollback
+	CanSync bool      // fleet release sync --again installs the version all the same
+}
+
+func findHalts(r *history.Release) (halts []Halt) {
+	waiting := map[*history.Revision][]string{}
+	for _, m := range r.Machines {
+		for _, o := range m.WaitingFor(r.Name) {
+			if slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) && !slices.Contains(o.WaitsFor, wire.OrderWaitsRelease) && !m.IsRetired() {
+				v := r.RevisionOf(o)
+				waiting[v] = append(waiting[v], m.DisplayName())
+			}
+		}
+	}
+	for _, v := range r.Revisions {
+		if names := waiting[v]; names != nil {
+			halts = append(halts, Halt{v.Version, names, cmp.Or(hintBack(r, v), hintBackByName(r, names...)), r.HasRings && history.IsGood(v)})
+		}
+	}
+	return halts
+}

@@ -1,0 +1,155 @@
+package planner
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestMachineGetsOnlyCurrentSecret(t *testing.T) { // R53
+	stories{
+		"a move":                                   {"label a site=y; sync", "a v1 y1"},
+		"it needs attention":                       {"label a site=y; ls", "a: sync site=x"},
+		"also with an update on its way":           {"label a site=y; publish v2; ls", "a: sync site=x"},
+		"and after an interruption":                {"label a site=y; sync --cut=copies; ls", "a: sync"},
+		"a sync for another machine":               {"label a site=y; sync b", ""},
+		"the way back":                             {"label a site=y; sync; install; label a site=x; sync", "a v1 x1"},
+		"back before the order":                    {"label a site=y; sync --cut=copies; label a site=x; sync; install; sync", ""},
+		"an own entry stays":                       {"label c site=y; sync", ""},
+		"no entry for the new label":               {"label a site=z; sync; ls", "a: site=x"},
+		"two entries":                              {"publish v2 --each=site=x:x1,site=y:y1,k=v:k; install; label a site=y k=v; sync; ls a", "current, target v2, still has the entry site=x"},
+		"a waiting order":                          {"publish v2 a; label a site=z; sync", "a loses v2 (foreign); a no_entry"},
+		"one without a basis":                      {"publish v2 a; no-basis; label a site=z; sync", "a loses v2 (foreign); a no_entry"},
+		"a new machine holds nothing":              {"label d; sync; label d site=z; sync; ls", "d: sync no_entry"},
+		"an interrupted rotation":                  {"publish v2 a; again a --each=site=x:x2 --cut=copies; sync", "a loses v2 (replaced); a v1 x2; a v2 x2"},
+		"a rotation reaches new machines":          {"again a --each=site=x:x2; label d; sync", "d v1 x2"},
+		"and those outside the release":            {"label d role-; again a --each=site=x:x2; label d role=kiosk; sync", "d v1 x2"},
+		"a failed rotation is not repeated":        {"again a --each=a:a2; fail a; publish v2; sync", ""},
+		"a frozen machine lacks its entry":         {"label a fleet.freeze=all; again a --each=a:a2 --cut=copies; ls a", "behind, target v1, lacks its new entry"},
+		"an old agent reports no entry":            {"again a --each=a:a2 --cut=copies; old-agent a; ls", ""},
+		"a retired label":                          {"publish v2 --each=site=x:x2; install; publish v3; install; label a site=y; sync", ""},
+		"also after a rollback":                    {"publish v2 --each=site=x:x2; install; back; install; label a site=y; sync", ""},
+		"a retired own entry":                      {"publish v2 --each=site=x:x2; install; publish v3; install; label c site=z; again c --each=site=z:z", "c v3 z"},
+		"one of another ring":                      {"publish v2 site=x --each=site=x:x2; install; label c site=y; sync; back c", "c v1 y1"},
+		"a rollback keeps what was never replaced": {"publish v2 --each=a:a2; install; back", "a v1 a2; b no_entry; c v1 c1"},
+		"a later version does not":                 {"publish v2 --each=a:a2; install; publish v3", "a v3 a2; b no_entry; c no_entry"},
+		"a failed version retires nothing":         {"publish v2 --each=a:a2; install; set 2 failed; back a b", "aborts v2; a v1 a2"},
+		"a pilot retires nothing":                  {"publish v2 a --each=a:a2; install; publish v3", "a v3 a2; b v3 x1; c v3 c1"},
+		"no fallback behind a pruned rotation":     {"again b --each=b:b2 --cut=copies; publish v2 a --each=a:a2; install; set 2 pruned; publish v3 b", "b no_entry"},
+		"a lost set":                               {"set 1 pruned; label a site=y; sync", ""},
+		"a held version":                           {"set 1 held; label a site=y; sync; set 1 good; ls", "release_held"},
+		"an unconfirmed machine":                   {"label d unconfirmed=yes; ls", "d: sync entry_withheld"},
+	}.check(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ")
+}
+
+func TestPlanNamesChangedEntries(t *testing.T) { // R53
+	stories{
+		"nothing changes":               {"publish v2 a --each=site=x:x1,site=z:z1", "a v2 x1"},
+		"an entry changes":              {"publish v2 a --each=site=x:x2", "these entries change: site=x; a v2 x2"},
+		"one without machines":          {"publish v2 a --each=site=x:x1,site=y:y2", "these entries change: site=y; a v2 x1"},
+		"the rotated value":             {"again a --each=site=x:x2; publish v2 a --each=site=x:x2", "a v2 x2"},
+		"the value before it":           {"again a --each=site=x:x2; publish v2 a --each=site=x:x1", "these entries change: site=x; these entries return to a value that was replaced: site=x; a v2 x1"},
+		"a third value":                 {"again a --each=site=x:x2; publish v2 a --each=site=x:x3", "these entries change: site=x; a v2 x3"},
+		"the value of a failed version": {"publish v2 a --each=site=x:x2; fail; publish v3 a --each=site=x:x2", "these entries change: site=x; a v3 x2"},
+		"another ring":                  {"publish v2 b --each=site=x:x2", "b v2 x2"},
+		"its promotion":                 {"publish v2 b --each=site=x:x2; install; promote v2", "these entries change: site=x; a v2 x2"},
+		"a job":                         {"set 1 sealed; publish v2 a --each=site=x:x2", "a v2 x2"},
+		"a job after a move":            {"label a site=y; sync; set 1 sealed; publish v2 a --each=site=y:y1", "a v2 y1"},
+		"a job after a rotation":        {"again a --each=a:a2; publish v2 a; set 1 sealed; publish v3 a --each=a:a1", "member has replaced entries of till, and a job cannot check that --each has the new ones; a v3 a1"},
+		"a job without --each":          {"again a --each=a:a2; set 1 sealed; publish v2 a", "a v2 a2"},
+	}.check(t, "publish v1 a --each=site=x:x1,site=y:y1; install; ")
+}
+
+func TestSetsThatGetFurtherEntries(t *testing.T) { // R53
+	question := func(tm *team) (numbers []int64) {
+		versions, _ := SetsToExtend(tm.r)
+		for _, v := range versions {
+			numbers = append(numbers, v.Entries)
+		}
+		return slices.Compact(numbers)
+	}
+	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
+		"no replacement":              {"again a --each=a:2", "[1]"},
+		"no retired set":              {"publish v2 --each=a:2; install; publish v3; install", "[2]"},
+		"the later set of a rollback": {"publish v2 --each=a:2; install; back; install", "[1 2]"},
+		"unless its job is removed":   {"publish v2 --each=a:2; install; back; install; set 2 by gone-uploader", "[1]"},
+	})
+}
+
+func TestMemberSealsForNextVersionOfJob(t *testing.T) { // R53
+	question := func(tm *team) int { return len(NextVersionsOfJobs(tm.r)) }
+	ask(t, "", question, stories{
+		"no entries": {"publish v1", "0"},
+		"entries":    {"publish v1 --each=a:1", "1"},
+		"held ones":  {"publish v1 --each=a:1; set 1 by gone", "0"},
+	})
+}
+
+func TestAgainSaysWhoseEntryChanges(t *testing.T) { // R53
+	question := func(tm *team) (replaces []bool) {
+		machines, _ := Survey(tm.r)
+		for _, name := range []string{"site=x", "c"} {
+			next := NamedEntry{Name: name, Archive: archivesOf("c:new")["c"]}
+			replaces = append(replaces, new(EntryChanges).Replaces(tm.r, tm, machines[2], next))
+		}
+		return replaces
+	}
+	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
+		"an own entry":     {"", "[false true]"},
+		"that of a label":  {"publish v2 --each=site=x:2; install", "[true true]"},
+		"the same content": {"publish v2 --each=site=x:new; install", "[false false]"},
+	})
+}
+
+func TestWhichEntriesVersionInherits(t *testing.T) { // R53
+	question := func(tm *team) int64 { return tm.r.Latest().Entries }
+	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
+		"not those of another ring's trial": {"publish v2 a --each=a:2; publish v3 b", "1"},
+		"those of its own ring's":           {"publish v2 a --each=a:2; publish v3 a", "2"},
+	})
+}
+
+func TestWhoHasMoved(t *testing.T) { // R53
+	question := func(tm *team) (left []string) {
+		moves, _ := FindMoves(tm.r, Request{}, tm)
+		for _, move := range moves {
+			left = append(left, move.Left, secretOf(move.Entry))
+		}
+		return left
+	}
+	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
+		"the entry of a trial":        {"publish v2 --each=site=y:y2; label a site=y", "[site=x y2]"},
+		"or else of the good version": {"publish v2 --each=site=x:x2; label a site=y", "[site=x y1]"},
+		"an own entry follows":        {"again a --each=a:2 --cut=copies; label a site=y", "[]"},
+		"an entry for others":         {"label b site=y; sync; again b --each=site=y:y2; label a site=y; again c --each=c:2", "[]"},
+		"twice":                       {"label a site=y; sync --cut=copies; label a site=z", "[site=x ]"},
+		"after a rotation":            {"label d; again a --each=site=x:2; sync; install; label d site=y", "[site=x y1]"},
+		"another machine's copy":      {"label b site=y; sync; label a site=y", "[site=x y1]"},
+		"a damaged rotation":          {"again b --each=b:2; set 2 damaged; label a site=y", "[site=x y1]"},
+		"an old team":                 {"label a site=y; old-team", "[]"},
+		"a gap":                       {"label a site=y; publish v2; set 2 missing", "[]"},
+	})
+}
+
+func TestFallbackBetweenSets(t *testing.T) { // R53
+	stories{
+		"past a removed job's set":           {"publish v2 --each=a:2; install; set 2 by gone-uploader; back", "a v1 x1; b v1 x1; c v1 c1"},
+		"not past a present job's":           {"publish v2 --each=a:2; install; set 2 by uploader; publish v3 b", "b no_entry"},
+		"past a failed version":              {"publish v2 --each=site=x:2; install; set 2 failed; label a site=y; sync; back a", "aborts v2; a v1 y1"},
+		"past a pruned copy":                 {"label b site=y; sync --cut=copies; publish v2 a --each=a:2; install; set 2 pruned; publish v3 b", "b v3 y1"},
+		"past a pruned pilot":                {"publish v2 a --each=a:2; install; publish v3 b --each=b:3; install; set 2 pruned; publish v4 c", "c v4 c1"},
+		"no rollback to a retired own entry": {"publish v2 --each=c:c2; install; publish v3 --each=a:3; install; back c --to=v1", "c v1 c2"},
+		"a missing entry is no change":       {"publish v2 a b --each=a:x1", "a v2 x1; b no_entry"},
+		"a later trial outdates no entry":    {"publish v2 a; publish v3 a --each=a:3; sync", ""},
+		"a rotation outdates no check":       {"again a --each=a:2; install; stop-check a; sync; sync", ""},
+		"an old agent":                       {"no-entry-number a; publish v2 a; install; no-entry-number a; again a", "a v2 x1"},
+	}.check(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ")
+}
+
+func TestObstacleOfMachine(t *testing.T) { // R53
+	stories{
+		"a plain version":        {"publish v1; install; label d unconfirmed=yes; ls", "d: sync"},
+		"secret variables":       {"publish v1; install; set 1 secret-env; label d unconfirmed=yes; ls", "d: sync entry_withheld"},
+		"two entries":            {"publish v1 --each=site=x:1,k=v:2; install; label d k=v; ls", "d: sync entry_ambiguous"},
+		"a ring without entries": {"publish v1 site=x; install; publish v2 b --each=b:1; install; again a b --each=b:2 --cut; ls", "b: sync"},
+	}.check(t, "")
+}

@@ -1,0 +1,152 @@
+package planner
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// A signed order cannot change, so a sync cancels it when the facts have changed. The plane keeps those facts as the order's
+// basis. An order of an older command line, or at an older plane, has no basis. Only Request.ChangedLabels can
+// outdate the window of such an order, or explain its cancellation.
+
+// whyOutdated returns "" if a waiting order still applies.
+func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
+	v := p.r.RevisionOf(o)
+	changesVersion := o.Release.Number != m.Installed(p.r.Name).Number
+	hasEntry := o.Basis != nil && o.Basis.Entry != 0
+	switch {
+	case p.isUnselected(m, o):
+		return NotSelected
+	case o.Release.Removes():
+		return ""
+	case v != nil && v.State == history.Cancelled, changesVersion && p.awaitsUnsentRollback(m):
+		return VersionCancelled
+	case changesVersion && breaksFreeze(p.r, m, *o.Release) && !isHotfix(o, v, m):
+		return Frozen
+	case p.hasForeignEntry(m, o):
+		return ForeignEntry
+	case p.Again != nil:
+		return Asked
+	case hasEntry && hasReplacement(p.r, m, o.Basis.Entry), hasEntry && changesVersion && p.hasRetiredEntry(m, o):
+		return ReplacedEntry
+	case changesVersion && !p.r.IsSettingUp(m) && p.hasOtherWindow(m, o, v):
+		return OtherWindow
+	case p.hasOtherAuthor(o):
+		return OtherAuthor
+	}
+	return ""
+}
+
+// countsAsOutdated reports whether an order that has ended without wire.OrderOutdated is renewed like one with that code.
+func (p *Planner) countsAsOutdated(o wire.OrderRecord) bool {
+	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.Basis == nil
+	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
+	return (lacksReason && slices.Contains(p.ChangedLabels, standing.FreezeLabel)) || (neverRan && p.hasOtherAuthor(o))
+}
+
+// isHotfix reports whether a person has left an order in spite of the machine's freeze. v can be nil.
+func isHotfix(o wire.OrderRecord, v *history.Revision, m *history.Machine) bool {
+	if o.Basis != nil {
+		return o.Basis.Hotfix
+	}
+	return overridesFreeze(v, m)
+}
+
+// overridesFreeze reports whether a version, which can be nil, was signed as a hotfix for a machine.
+func overridesFreeze(v *history.Revision, m *history.Machine) bool {
+	if v == nil {
+		return false
+	}
+	byOlderProgram := v.Overrides == nil && len(v.Replaces) > 0
+	return slices.Contains(v.Overrides, m.ID) || (byOlderProgram && v.TypedSelection().NamesMachine(m))
+}
+
+func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
+	if o.Basis == nil {
+		return p.Moves[m.ID].Left != ""
+	}
+	return o.Basis.EntryLabel != "" && !m.HasLabel(o.Basis.EntryLabel)
+}
+
+// hasOtherWindow reports whether the machine's label has changed the window that an order should have. v can be nil.
+func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *history.Revision) bool {
+	label := m.Labels[standing.WindowLabel]
+	hasChanged := slices.Contains(p.ChangedLabels, standing.WindowLabel)
+	wasTyped := v == nil || v.IsRollback() || o.ID != o.Batch // only a rollback or a retry keeps --window out of its version
+	if o.Basis != nil {
+		hasChanged = o.Basis.WindowLabel != label
+		wasTyped = v == nil || o.Basis.OwnWindow
+	}
+	if label != "" {
+		return hasChanged && standing.OverridesWindow(m.Labels, o.Window)
+	}
+	return hasChanged && !wasTyped && o.Window != v.Content.Work.Window
+}
+
+// hasOtherAuthor reports whether a member has become the author of an order's version since the order was signed.
+func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
+	if !history.IsOrderOf(o, p.r.Name) {
+		return false
+	}
+	v := p.r.RevisionOf(o)
+	return p.Kept[o.Release.Number] || (v != nil && o.Basis != nil && o.Basis.Author != history.SignerTag(v.AuthorKey()))
+}
+
+// Basis returns the facts that the plane keeps with a machine's order, without those of its entry.
+func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasis {
+	return &wire.OrderBasis{
+		Urgent:      d.isUrgent(m),
+		Hotfix:      d.breaksFreeze(r, m),
+		SetUp:       r.IsSettingUp(m),
+		WindowLabel: m.Labels[standing.WindowLabel],
+		OwnWindow:   d.WindowChosen,
+		Author:      history.SignerTag(d.Version.AuthorKey()),
+	}
+}
+
+// Affected returns the machines that lose an order, an entry or the release. The caller then sets AtPlane for them.
+func (p *Planner) Affected() []*history.Machine {
+	return history.Filter(p.r.Machines, func(m *history.Machine) bool {
+		outdated := func(o wire.OrderRecord) bool { return p.whyOutdated(m, o) != "" }
+		return p.Concerns(m) && (p.Moves[m.ID].Left != "" || p.mustForget(m) || slices.ContainsFunc(m.WaitingFor(p.r.Name), outdated))
+	})
+}
+
+// isDisputed reports whether the plane contradicts a label that would change a machine's orders. A colleague may have changed
+// it, and a computer that lacks her change must not undo it.
+func (p *Planner) isDisputed(m *history.Machine) bool {
+	other := p.AtPlane[m.ID]
+	if other == nil {
+		return false
+	}
+	labels := []string{standing.FreezeLabel, standing.WindowLabel, p.Moves[m.ID].Left}
+	for _, o := range m.WaitingFor(p.r.Name) {
+		if o.Basis != nil {
+			labels = append(labels, o.Basis.EntryLabel)
+		}
+	}
+	return slices.ContainsFunc(labels, func(label string) bool {
+		key, _, _ := strings.Cut(label, "=")
+		return other.Labels[key] != m.Labels[key]
+	})
+}
+
+// hasRetiredEntry reports whether a machine would install an earlier version with an entry that its good version has retired.
+func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
+	target := p.all.Assign(m).Target
+	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersion(target) || p.r.IsFrozen(m) {
+		return false
+	}
+	return p.r.Retires(cmp.Or(p.r.Revision(target.Entries), target), o.Basis.Entry, m)
+}
+
+// awaitsUnsentRollback reports whether a member has taken back a machine's version, and the command has submitted no orders.
+func (p *Planner) awaitsUnsentRollback(m *history.Machine) bool {
+	v := p.all.Assign(m).Latest
+	return v != nil && v.IsRollback() && v.State == history.Unproven && v.Batch == nil && !p.r.IsFrozen(m)
+}

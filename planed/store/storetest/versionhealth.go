@@ -1,0 +1,38 @@
+package storetest
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
+	r := newRollout(t, f, 5, wire.Pacing{})
+	first, late, named, unexplained, frozen := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3], r.boxes[4]
+	mark := version("till", 2)
+	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+	for _, b := range r.boxes {
+		o := orderFor(b, sub.ID)
+		o.InTurn = true
+		if b != unexplained {
+			o.Basis = &wire.OrderBasis{Urgent: b == named}
+		}
+		sub.Orders = append(sub.Orders, o)
+	}
+	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range []*Box{first, unexplained} {
+		r.gets(b, "till2")
+		r.report(b, "till2", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
+	}
+	f.Crash(t, r.s)
+	r.s = f.Open(t)
+	r.waits(late, "till2", wire.OrderWaitsHealth)
+	r.gets(late, "")
+	if o, err := r.s.CancelOrder(t.Context(), frozen.ID, "till2", wire.OrderOutdated, Owner, r.now); err != nil || o.Code != wire.OrderOutdated {
+		t.Errorf("the cancellation gives %+v, %v", o, err)
+	}
+	r.installs(named, "till2", mark)
+	r.gets(late, "till2")
+}
