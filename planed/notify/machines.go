@@ -128,6 +128,9 @@ func (n *Notifier) reportOne(ctx context.Context, c condition, s *scheduled, now
 		return err
 	}
 	if doc == nil || !describe(doc, c.kind, n.begins(c)) || n.attempt(ctx, doc, s) {
+		if doc != nil && c.kind == unhealthy {
+			n.state.Checks[c.machine] = failingChecks(&doc.Machine)
+		}
 		n.markReported(c)
 	}
 	return nil
@@ -138,6 +141,10 @@ func (n *Notifier) begins(c condition) bool { return n.state.Reported[c.machine]
 
 func (n *Notifier) markReported(c condition) {
 	n.state.Reported[c.machine] ^= c.kind
+	if n.state.Reported[c.machine]&unhealthy == 0 {
+		delete(n.state.Checks, c.machine)
+		delete(n.checkRetries, c.machine)
+	}
 	if n.state.Reported[c.machine] == 0 {
 		delete(n.state.Reported, c.machine)
 	}

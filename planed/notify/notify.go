@@ -91,6 +91,8 @@ type Notifier struct {
 	stuckRead    time.Time                  // when findStuck last looked
 	stuck        []wire.MachinePlace        // the machines that it found
 	batches      map[batchName]*failedBatch // the batches that were read in this round
+	unchecked    []string                   // the machines that reportChecks looks at next
+	checkRetries map[string]*scheduled      // its failed attempts, by machine ID
 }
 
 // scheduled is an event that waits to be sent.
@@ -137,7 +139,7 @@ func (n *Notifier) Run(ctx context.Context) {
 		if !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportChecks(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()

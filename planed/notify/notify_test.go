@@ -41,6 +41,7 @@ type plane struct {
 	watch   *expiry.Watch
 	has     []wire.MachineRelease // the versions of every machine
 	reason  string                // why every agent has stopped; "" if they run
+	checks  []string              // the failing checks of every machine
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
@@ -123,6 +124,9 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	}
 	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	told.Releases = p.has
+	for _, name := range p.checks {
+		told.Blockers = append(told.Blockers, wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check " + name + " fails"})
+	}
 	if p.reason != "" {
 		told.Said, told.Reason = wire.SaidStopping, p.reason
 	}

@@ -23,6 +23,8 @@ type state struct {
 	Paused []string      `json:"paused,omitempty"` // the same for paused batches, as SUBMITTER/ID
 	// Problems has the summaries of the other reported problems, by KIND/SUBJECT.
 	Problems map[string]string `json:"problems,omitempty"`
+	// Checks has the failing checks of the machines that were reported as unhealthy, by machine ID.
+	Checks map[string]knownChecks `json:"checks,omitempty"`
 }
 
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
@@ -76,6 +78,10 @@ func (n *Notifier) load(ctx context.Context) error {
 	if n.state.Reported == nil {
 		n.state.Reported = map[string]trouble{}
 	}
+	if n.state.Checks == nil {
+		n.state.Checks = map[string]knownChecks{}
+	}
+	n.checkRetries = map[string]*scheduled{}
 	if n.state.Problems == nil {
 		n.state.Problems = map[string]string{}
 	}
