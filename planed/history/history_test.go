@@ -1,11 +1,13 @@
 package history
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
 )
 
 var start = time.Unix(1000, 0)
@@ -33,5 +35,30 @@ func TestPeriodWhoseEndWasMissedIsDropped(t *testing.T) {
 	l.RecordReport(reportWith("1"), failing, start.Add(time.Hour))
 	if got := l.Events(wire.MachinePlace{}, start, start.Add(3*time.Hour)); len(got) != 1 || got[0].Duration() != "2h00m" {
 		t.Errorf("got %+v", got)
+	}
+}
+
+func TestFailedUpdateIsEvent(t *testing.T) {
+	till := order.Terms{Release: &wire.ReleaseMark{Name: "till", Version: "v2"}}
+	var log Log
+	for _, o := range []order.Order{
+		{State: wire.OrderDone, Exit: new(0), Terms: till},
+		{State: wire.OrderCancelled, Terms: till},
+		{State: wire.OrderDone, Exit: new(1)},
+		{State: wire.OrderDone, Exit: new(1), Terms: order.Terms{Release: &wire.ReleaseMark{Name: "till"}}},
+		{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Terms: till},
+		{State: wire.OrderDone, Exit: new(3), Terms: order.Terms{Kind: wire.KindUpdate}},
+	} {
+		log.RecordOrder(&o)
+	}
+	for range 2 {
+		log.RecordReport(Report{}, Report{failedAgent: "it kept crashing"}, time.Time{})
+	}
+	var got []string
+	for _, e := range log.Entries {
+		got = append(got, e.Detail)
+	}
+	if want := []string{"till=v2: undone", "agent: exit code 3", "agent: it kept crashing"}; !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
 	}
 }

@@ -2,20 +2,24 @@ package history
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
 )
 
 // Report is the part of a machine's report whose changes are events.
 type Report struct {
-	agent    string
-	releases map[string]string // the versions, by name
-	periods  map[string]string // the details of the present states, by wire.Event.Kind
+	agent       string
+	failedAgent string            // why the machine has returned to its previous agent, or ""
+	releases    map[string]string // the versions, by name
+	periods     map[string]string // the details of the present states, by wire.Event.Kind
 }
 
 // ReportOf returns a copy of what the machine has last reported.
@@ -29,6 +33,8 @@ func ReportOf(row *machine.Row) Report {
 		switch {
 		case b.Code == wire.CodeHealthFailing:
 			add(wire.EventUnhealthy, cmp.Or(strings.TrimPrefix(b.Detail, "the health check "), b.Code))
+		case b.Code == wire.CodeVersionFailed:
+			r.failedAgent = cmp.Or(b.Detail, b.Code)
 		case b.Blocks():
 			add(wire.EventBlocked, b.Code)
 		}
@@ -38,11 +44,33 @@ func ReportOf(row *machine.Row) Report {
 
 // Differs reports whether the change to a later report is an event.
 func (r Report) Differs(later Report) bool {
-	return r.agentChanges(later) || !maps.Equal(r.releases, later.releases) || !maps.Equal(r.periods, later.periods)
+	return r.agentChanges(later) || r.agentFails(later) || !maps.Equal(r.releases, later.releases) || !maps.Equal(r.periods, later.periods)
 }
 
 // agentChanges is false for a machine's first check.
 func (r Report) agentChanges(later Report) bool { return r.agent != "" && r.agent != later.agent }
+
+func (r Report) agentFails(later Report) bool {
+	return later.failedAgent != "" && later.failedAgent != r.failedAgent
+}
+
+// RecordOrder adds an order that has just ended, if it has failed to install a version of a release or of the agent.
+func (l *Log) RecordOrder(o *order.Order) {
+	what := "agent"
+	switch mark := o.Terms.Release; {
+	case !o.Failed(o.EndedAt):
+		return
+	case mark != nil && !mark.Removes():
+		what = mark.String()
+	case o.Terms.Kind != wire.KindUpdate:
+		return
+	}
+	cause := cmp.Or(o.Code, o.State)
+	if o.Code == "" && o.Exit != nil {
+		cause = fmt.Sprint("exit code ", *o.Exit)
+	}
+	l.add(Entry{Kind: wire.EventUpdateFailed, At: o.EndedAt.Unix(), Detail: what + ": " + cause})
+}
 
 // DropStale removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
 // is unknown.
@@ -67,6 +95,9 @@ func (l *Log) RecordReport(before, after Report, now time.Time) {
 	l.DropStale(before)
 	if before.agentChanges(after) {
 		l.add(Entry{Kind: wire.EventAgent, At: at, Detail: after.agent + ", was " + before.agent})
+	}
+	if before.agentFails(after) {
+		l.recordFailedAgent("agent: "+after.failedAgent, at)
 	}
 	names := maps.Clone(before.releases)
 	maps.Copy(names, after.releases)
@@ -95,4 +126,17 @@ func describeVersion(name, before, after string) string {
 		return name + " removed, was " + before
 	}
 	return name + "=" + after + ", was " + before
+}
+
+// recordFailedAgent skips a warning that an agent only repeats after its restart.
+func (l *Log) recordFailedAgent(detail string, at int64) {
+	for _, e := range slices.Backward(l.Entries) {
+		if e.Kind == wire.EventAgent {
+			break
+		}
+		if e.Detail == printable.Fit(detail, maxDetail) {
+			return
+		}
+	}
+	l.add(Entry{Kind: wire.EventUpdateFailed, At: at, Detail: detail})
 }

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -18,7 +19,7 @@ import (
 )
 
 type auditOptions struct {
-	since      time.Duration
+	since      string
 	machine    string
 	machineSet bool
 }
@@ -30,7 +31,7 @@ func Command() *command.Command {
 		Name:    "audit",
 		Summary: "show the plane's audit log, or verify it",
 		Flags: command.ListFlags().With(
-			command.Duration(&opts.since, "since", 0, "only entries that are newer than `D`, such as 24h"),
+			command.String(&opts.since, "since", "", "only entries since `TIME`: 24h, or 2026-01-31"),
 			command.String(&opts.machine, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID").SetAnywhere(&opts.machineSet),
 		),
 		Verbs: []*command.Command{verifyCommand()},
@@ -50,15 +51,16 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
+	since, err := ask.ParseSinceFilter(opts.since, time.Now())
+	if err != nil {
+		return err
+	}
 	_, client, err := factory.Of(c).Connect()
 	if err != nil {
 		return err
 	}
 
-	filter := planeclient.AuditFilter{Machine: opts.machine}
-	if opts.since > 0 {
-		filter.Since = time.Now().Add(-opts.since)
-	}
+	filter := planeclient.AuditFilter{Machine: opts.machine, Since: since}
 	if opts.machine != "" && !wire.IsMachineID(opts.machine) {
 		m, err := fanout.Undisputed(ctx, c, client, opts.machine)
 		if err != nil {

@@ -176,8 +176,12 @@ func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {
 		return nil, err
 	}
 	archive := tar.NewReader(bytes.NewReader(packed))
-	if _, err := archive.Next(); err != nil {
+	header, err := archive.Next()
+	if err != nil {
 		return nil, err
+	}
+	if header.Name != string(each.Name) {
+		return nil, fmt.Errorf("the entry %s contains %s", each.Name, header.Name)
 	}
 	return io.ReadAll(archive)
 }

@@ -95,7 +95,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 				return err
 			}
 		}
-		notef("deleted the old machine %s", old.ID)
+		notef("deleted the old machine %s, with its history", old.ID)
 		if l := r.moves[routeName(o)]; l.Machine == old.ID {
 			notef("its files stay in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
 		}

@@ -112,6 +112,14 @@ func runDelete(ctx context.Context, c *command.Call) error {
 			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID, rows[m.ID].Agent))
 		}
 	}
+	hasJoined := func(m lookup.Machine) bool { return rows[m.ID].Admission == nil }
+	switch {
+	case c.WantsJSON():
+	case selection.DryRun:
+		c.Notef("deleting a machine also deletes its history; fleet events -o csv saves it")
+	case slices.ContainsFunc(deleted, hasJoined):
+		c.Notef("the history is deleted too, so fleet events no longer lists it")
+	}
 	return cmp.Or(unlinkErr, deleteErr)
 }
 

@@ -4,13 +4,17 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/screen"
@@ -18,8 +22,8 @@ import (
 )
 
 type eventsOptions struct {
-	since  time.Duration
-	output string
+	since, until string
+	output       string
 }
 
 func eventsCommand() *command.Command {
@@ -30,12 +34,17 @@ func eventsCommand() *command.Command {
 		Summary: "list past outages, and changes of health and versions",
 		Help: `The events absent, unhealthy, blocked and plane_down are periods with a duration. An absence lasts
 from the machine's last check until its return. A period that began before --since is listed whole.
-The events release and agent are changes of a version.
+The events release and agent are changes of a version, and update_failed is a failed attempt.
+
+A date means the start of that day here, so January is --since 2026-01-01 --until 2026-02-01.
+The list includes the devices that the selected machines have replaced.
 
 Without MACHINE or a selector, fleet lists all machines. The plane keeps 300 events for each machine,
 until the machine is deleted. CSV has times in UTC, and durations in seconds.`,
 		Flags: command.JSONFlags(false).With(fanout.SelectFlags()...).With(
-			command.Duration(&opts.since, "since", 30*24*time.Hour, "only events within the last `D`"),
+			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
+			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
+			command.NoHeaderFlag(),
 			command.Choice(&opts.output, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
 		),
 		Max: -1,
@@ -48,10 +57,12 @@ func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
 	switch {
 	case err != nil:
 		return err
-	case opts.since <= 0:
-		return fault.Usagef("--since must be longer than 0, such as 30d")
 	case opts.output == "csv" && c.WantsJSON():
 		return fault.Usagef("-o prints text, so it does not work with --json")
+	}
+	since, until, err := opts.period(time.Now())
+	if err != nil {
+		return err
 	}
 	_, client, err := factory.Of(c).Connect()
 	if err != nil {
@@ -59,31 +70,71 @@ func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
 	}
 
 	var ids []string
+	names := map[string]bool{}
 	err = eachListed(ctx, sourceOf(client, filter, words), func(m *wire.Machine) error {
 		ids = append(ids, strings.Clone(m.ID)) // the ID must not keep the whole page in memory
+		names[strings.Clone(m.Name)] = true
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	fanout.NoteSelector(ctx, c, client, filter, len(ids))
-	since := time.Now().Add(-opts.since)
+	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
+		if ids, err = withReplaced(ctx, client, ids, names, filter.Except); err != nil {
+			return err
+		}
+	}
 	doc, err := client.Events(ctx, ids, since)
 	if err != nil {
 		return err
 	}
+	if !c.WantsJSON() {
+		noteMissingEvents(c, doc, since)
+	}
+	if !until.IsZero() {
+		doc.Events = slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return !e.At.Before(until) })
+	}
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}
-	noteMissingEvents(c, doc, since)
 	if opts.output == "csv" {
-		return screen.WriteCSV(c.Stdout.Raw(), eventRows(doc.Events))
+		return writeCSV(c, eventRows(doc.Events))
 	}
 	if len(doc.Events) == 0 {
 		c.Notef("no events for %s", view.Count(len(ids), "machine", "machines"))
 		return nil
 	}
 	return eventGrid(doc.Events).Write(screen.Of(c))
+}
+
+// period returns the times of --since and --until. The second one is zero without that flag.
+func (opts eventsOptions) period(now time.Time) (since, until time.Time, err error) {
+	if until, err = ask.ParseTime("--until", opts.until, now); err != nil {
+		return since, until, err
+	}
+	end := now
+	if !until.IsZero() && until.Before(now) {
+		end = until
+	}
+	since, err = ask.ParseSince(opts.since, now)
+	since = cmp.Or(since, end.Add(-30*24*time.Hour))
+	if err == nil && !since.Before(end) {
+		err = fault.Usagef("--since must be in the past, and before --until")
+	}
+	return since, until, err
+}
+
+// withReplaced adds the devices that had these names before. They have lost their labels, so no selector finds them.
+func withReplaced(ctx context.Context, client *planeclient.Client, ids []string, names map[string]bool, except string) ([]string, error) {
+	replaced := filteredMachines{client, wire.MachineFilter{Selector: naming.ReplacedLabel, Except: except}}
+	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
+		if names[m.Labels[naming.ReplacedLabel]] && !slices.Contains(ids, m.ID) {
+			ids = append(ids, strings.Clone(m.ID))
+		}
+		return nil
+	})
+	return ids, err
 }
 
 // noteMissingEvents keeps a person from taking a gap in the record for a time without outages.

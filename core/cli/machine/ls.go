@@ -47,6 +47,7 @@ one that has been silent for the longest time.
 machines that have the same values in them. A fact is what a machine said about itself in its last
 check; fleet show lists them. -o ansible prints an inventory with a group for each label.
 -o csv prints a file for a spreadsheet, and -o csv=name,fact.kernel chooses its columns.
+The column blockers also has warnings, such as health_failing.
 
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
@@ -81,7 +82,7 @@ func (o lsOptions) columns() ([]column, error) {
 	case !o.outputSet || o.wide() || o.ansible():
 		return nil, nil
 	case o.output == "csv":
-		return parseColumns("-o", "name,id,presence,lifecycle,readiness,owner,version,labels,releases")
+		return parseColumns("-o", "name,id,presence,lifecycle,readiness,owner,version,labels,releases,blockers")
 	case o.csv():
 		return parseColumns("-o", strings.TrimPrefix(o.output, "csv="))
 	case o.output == "json" || o.output == "yaml" || o.output == "":

@@ -35,6 +35,17 @@ var plainColumns = map[string]func(*wire.Machine) string{
 	"labels":    func(m *wire.Machine) string { return view.Pairs(m.Labels) },
 	"facts":     func(m *wire.Machine) string { return view.Pairs(m.Facts) },
 	"releases":  releasePairs,
+	"blockers":  blockerCodes,
+}
+
+// blockerCodes includes warnings, such as health_failing.
+func blockerCodes(m *wire.Machine) string {
+	var codes []string
+	for _, b := range m.Readiness.Blockers {
+		codes = append(codes, b.Code)
+	}
+	slices.Sort(codes)
+	return strings.Join(slices.Compact(codes), ",")
 }
 
 func releasePairs(m *wire.Machine) string {
@@ -113,6 +124,14 @@ func printCSV(ctx context.Context, c *command.Call, layout listLayout, source ma
 		for i := range list.Machines {
 			rows[1+i] = append(rows[1+i], column.value(&list.Machines[i]))
 		}
+	}
+	return writeCSV(c, rows)
+}
+
+// writeCSV prints rows of which the first is the header.
+func writeCSV(c *command.Call, rows [][]string) error {
+	if c.NoHeader {
+		rows = rows[1:]
 	}
 	return screen.WriteCSV(c.Stdout.Raw(), rows)
 }

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -28,7 +29,7 @@ type listOptions struct {
 	machineSet, submitterSet, batchSet bool
 	limit                              int
 	limitSet                           bool
-	since                              time.Duration
+	since                              string
 	failed, unresolved, watch          bool
 }
 
@@ -60,7 +61,7 @@ it changes.`,
 			command.Bool(&opts.unresolved, "unresolved", "only failed orders that need attention"),
 			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").SetAnywhere(&opts.machineSet),
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
-			command.Duration(&opts.since, "since", 0, "only orders that were submitted within the last `D`"),
+			command.String(&opts.since, "since", "", "only orders that were submitted since `TIME`: 24h, or 2026-01-31"),
 			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
 			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags()...),
 		Run: opts.run}
@@ -79,9 +80,11 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	case opts.watch && c.JSON:
 		return f, fault.Usagef("--watch and --json exclude each other").WithSteps(remedy.Fix("use --jsonl"))
 	}
-	if opts.since > 0 {
-		f.Since.Time = time.Now().Add(-opts.since)
+	since, err := ask.ParseSinceFilter(opts.since, time.Now())
+	if err != nil {
+		return f, err
 	}
+	f.Since.Time = since
 	if !opts.batchSet {
 		return f, nil
 	}

@@ -411,6 +411,9 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	switch {
 	case o.Ended():
 		o.Expect(report, r, b, req.Gap)
+		if !o.Succeeded() {
+			t.changeHistory(o.Machine, func(log *history.Log) { log.RecordOrder(o) })
+		}
 		err = s.invite(t, o, now)
 	case o.WithMachine():
 	case b != nil && b.Closed != "":
