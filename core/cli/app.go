@@ -68,6 +68,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 		JSONNotes:  true,
 		Signals:    true,
 		Around:     teamcall.Around,
+		IsArgument: func(word string) bool { return isLinked(getenv, word) },
 		Config:     func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }
@@ -118,4 +119,14 @@ func standalone(c *command.Command) *command.Command {
 // meetingCommands returns the commands that work on a machine, and can meet it at the depot for that.
 func meetingCommands(via reach.Reach) []*command.Command {
 	return slices.Concat(file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
+}
+
+// isLinked reports whether a machine of the last login's plane has this name and a link.
+func isLinked(getenv func(string) string, name string) bool {
+	p, err := operator.DirsOf(getenv).OpenPlane("")
+	if err != nil {
+		return false
+	}
+	_, found, _ := p.Links().Find(name, true) // only a hint depends on it
+	return found
 }

@@ -53,6 +53,8 @@ type App struct {
 	// Signals, if true, makes SIGINT and SIGTERM cancel the command's context. Daemons that handle signals
 	// themselves leave it false.
 	Signals bool
+	// IsArgument, if set, reports whether a word belongs before a `--` that the person has forgotten.
+	IsArgument func(word string) bool
 	// Config, if set, returns values from the configuration by flag name. A value is used only if
 	// neither the command line nor the environment sets the flag.
 	Config func() (map[string]string, error)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -397,5 +398,16 @@ func TestDistanceCountsTypos(t *testing.T) {
 	}
 	if near := Nearest("zzzzz", []string{"exec", "logs"}); len(near) != 0 {
 		t.Error(near)
+	}
+}
+
+func TestHintKeepsFurtherMachinesBeforeDashes(t *testing.T) {
+	app := &App{Name: "t", IsArgument: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", Max: -1, Rest: RestRequired}}}
+	for _, want := range []string{"t exec db1 db2 -- hostname", "t exec db1 mail db3 -- uname -a", "t exec db1 -- mail", "t exec git1 -- git pull"} {
+		var errOut strings.Builder
+		app.Main(strings.Fields(strings.Replace(want, "--", "", 1)), IO{Stdout: io.Discard, Stderr: &errOut, Getenv: func(string) string { return "" }})
+		if !strings.HasSuffix(errOut.String(), "hint: "+want+"\n") {
+			t.Errorf("got %q, want %q", errOut.String(), want)
+		}
 	}
 }

@@ -121,6 +121,11 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			inv.rest = args
 			return inv, nil
 		case inv.leaf.Rest == RestRequired && len(inv.args) >= inv.mostWithoutDashes(line) && !slices.Contains(args, "--"):
+			if len(args) > 1 && len(inv.args) < inv.most() && a.isFurtherArgument(inv.args[0], word) {
+				inv.args = append(inv.args, word)
+				args = args[1:]
+				continue
+			}
 			at := len(line) - len(args)
 			return inv, fault.Usagef("`--` is missing before the command to run").
 				WithHint("%s", a.line(line[:at], []string{"--"}, program(args)))
@@ -133,6 +138,14 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 		}
 	}
 	return inv, nil
+}
+
+// isFurtherArgument reports whether a word is another machine, as in "db1 db2 hostname", and not the start of the command.
+func (a *App) isFurtherArgument(first, word string) bool {
+	const digits = "0123456789"
+	stem := strings.TrimRight(word, digits)
+	isSibling := stem != word && stem == strings.TrimRight(first, digits)
+	return isSibling || (a.IsArgument != nil && a.IsArgument(word))
 }
 
 // program builds the remote command to suggest when a person has omitted `--`. As with ssh, a single argument

@@ -63,7 +63,12 @@ type typedShell struct {
 
 func (w *world) typing(args ...string) *typedShell {
 	w.t.Helper()
-	s := &typedShell{w: w, cmd: w.cmd(w.t.Context(), "fleet", args...)}
+	return w.typingInto(w.cmd(w.t.Context(), "fleet", args...))
+}
+
+func (w *world) typingInto(cmd *exec.Cmd) *typedShell {
+	w.t.Helper()
+	s := &typedShell{w: w, cmd: cmd}
 	s.cmd.Env = slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_INPUT=1" })
 	var err error
 	if s.terminal, err = pty.StartWithSize(s.cmd, &pty.Winsize{Rows: 50, Cols: 300}); err != nil {

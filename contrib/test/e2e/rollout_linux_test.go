@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -112,7 +113,21 @@ git -C app push -q 'web1:my app' main; git clone -q 'ssh://dana@web1/~/my app' c
 rsync -a -e 'fleet rsh' site/ 'web1:my site/'; rsync -a -e 'fleet rsh' 'dana@web1:my site/' back; diff -r site back`, "")
 }
 
+func (w *world) checkUnsentInput() {
+	for _, line := range []string{"exec web1", "exec web1 --no-mux", "exec --all --json", "exec web1 --detach", "run web1", "order submit --all --wait"} {
+		w.shell(`printf 'a\nb\n' | { read first; fleet `+line+` -- true 2>&1 | grep -c 'add -i'; cat; }`, "1\nb\n")
+	}
+	w.shell(`echo a | fleet exec -n web1 -- true 2>&1; true | fleet exec web1 -- true 2>&1; echo true | fleet exec web1 --script - 2>&1
+printf 'web1\nweb2\n' >names; while read name; do fleet exec $name -- id -un 2>&1; done <names`, "dana\nerin\n")
+
+	shell := w.typingInto(exec.CommandContext(w.t.Context(), "bash", "--norc", "-i"))
+	shell.answers(`echo a | fleet exec --all -- touch started; echo typed=$?`, "without your input? [y/N]")
+	shell.answers("n", "typed=255")
+	shell.answers(`sh -c 'echo a | fleet exec --all -- test ! -e started; echo script=$?'`, "script=0")
+}
+
 func (w *world) checkInputAndCopies() {
+	w.checkUnsentInput()
 	w.shell(`echo 'id -un' | fleet exec -i -l env=prod --parallel 1 -- sh -s`, "web1: dana\nweb2: erin\n")
 	w.shell(`fleet exec --all -- sh </etc/passwd 2>&1 | grep -c 'add -i'`, "1\n")
 	w.shell(`head -c 3000000 /dev/zero | fleet exec -i --all -- wc -c | sort`, "web1: 3000000\nweb2: 3000000\n")

@@ -78,7 +78,7 @@ func (o *orderOptions) check() error {
 		return fault.Usagef("--replaces %q: %s", o.replaces, batch.IDForm)
 	case o.scriptSet && o.script == "":
 		return fault.Usagef("--script is empty")
-	case o.script == "-" && (o.values.input || o.values.variables.ReadsStdin()):
+	case o.script == "-" && (o.values.input.Send || o.values.variables.ReadsStdin()):
 		return fault.Usagef("--script - reads standard input, so -i and --env-file - cannot")
 	case o.timeout > 0 && o.timeout < time.Second:
 		return fault.Usagef("--timeout must be at least 1s")
@@ -182,16 +182,19 @@ func (o *orderOptions) newFlag() string {
 // valueOptions holds the flags for batch.Values.
 type valueOptions struct {
 	variables reach.Variables
-	input     bool
+	input     reach.Input
 }
 
 func (o *valueOptions) flags() command.Flags {
-	return o.variables.Flags().With(command.Bool(&o.input, "i", "put standard input into the order"))
+	return o.variables.Flags().With(o.input.Flags("put standard input into the order")...)
 }
 
 func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
 	var values batch.Values
-	variables, err := o.variables.Read(c, o.input)
+	if err := o.input.Check(); err != nil {
+		return values, err
+	}
+	variables, err := o.variables.Read(c, o.input.Send)
 	if err != nil {
 		return values, err
 	}
@@ -201,7 +204,7 @@ func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
 			values.Env[name] = wire.Exact(value)
 		}
 	}
-	if o.input {
+	if o.input.Send {
 		values.Input, err = scriptfile.ReadPart(c.Input(), "standard input")
 	}
 	return values, err

@@ -84,6 +84,11 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	if err != nil {
 		return err
 	}
+	atEnd, err := opts.values.input.WarnOfUnsent(ctx, c, nil, !strings.Contains(opts.order, "/"))
+	if err != nil {
+		return err
+	}
+	defer atEnd()
 	o, err := ordering.Open(c, via, opts.signKey)
 	if err != nil {
 		return err

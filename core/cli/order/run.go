@@ -105,6 +105,13 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
+	if !selection.ReadsInput() {
+		atEnd, err := opts.values.input.WarnOfUnsent(ctx, c, nil, selection.Many() && !selection.DryRun)
+		if err != nil {
+			return err
+		}
+		defer atEnd()
+	}
 	if opts.release.set {
 		return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return opts.publish(ctx, c, client, selection, job) })
 	}

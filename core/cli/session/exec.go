@@ -18,7 +18,7 @@ import (
 
 type execOptions struct {
 	terminal  bool
-	input     bool
+	input     reach.Input
 	detach    bool
 	name      nameFlag
 	detachKey attach.DetachKey
@@ -42,7 +42,7 @@ func execCommand(via reach.Reach) *command.Command {
 		Args:    "MACHINE…|SELECTOR -- CMD…",
 		Summary: "run a command on a machine",
 		Help: `fleet starts CMD without a shell and passes its arguments unchanged. For pipes and other shell
-syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null.
+syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null, and fleet warns of input that waits.
 
 The exit code is that of the command, or 128 plus the number of the signal that ended it, or
 255 if fleet itself failed. Background processes that the command leaves behind continue,
@@ -71,9 +71,9 @@ several machines, one document has the result and the output of each, as for fle
 		FailureExit: fault.ExecFailure,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
+			opts.input.Flags("pass standard input to the command"),
 			command.Flags{
 				command.Bool(&opts.terminal, "t", "run the command in a terminal; implies -i"),
-				command.Bool(&opts.input, "i", "pass standard input to the command"),
 				script,
 				opts.sshAgent.flag(),
 			},
@@ -99,12 +99,14 @@ several machines, one document has the result and the output of each, as for fle
 // check rejects conflicting flags. "many" says that the command line selects a list of machines.
 func (opts *execOptions) check(c *command.Call, many bool) error {
 	switch {
-	case opts.input && opts.detach:
+	case opts.input.Send && opts.detach:
 		return fault.Usagef("-i and --detach exclude each other")
 	case opts.sshAgent.forward && opts.detach:
 		return fault.Usagef("-A and --detach exclude each other")
 	case opts.timeout != 0 && opts.detach:
 		return fault.Usagef("--timeout and --detach exclude each other").WithHint("fleet run --detach --timeout sets a limit that the machine enforces")
+	case opts.terminal && opts.input.None && !opts.detach:
+		return fault.Usagef("-t and -n exclude each other")
 	case opts.timeout < 0:
 		return fault.Usagef("--timeout must not be negative")
 	case opts.group && opts.detach:
@@ -113,10 +115,10 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 		return fault.Usagef("-t works with a single machine only")
 	case opts.terminal && !opts.detach && c.JSONLines:
 		return fault.Usagef("-t and --jsonl exclude each other")
-	case opts.scriptSet && (opts.terminal || opts.input || opts.detach):
+	case opts.scriptSet && (opts.terminal || opts.input.Send || opts.detach):
 		return fault.Usagef("--script cannot be used with -t, -i or --detach").WithHint("fleet run --script takes -i and --detach")
 	}
-	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check(), opts.name.check(), opts.detachKey.Check())
+	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check(), opts.input.Check(), opts.name.check(), opts.detachKey.Check())
 }
 
 func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOptions) error {
@@ -148,8 +150,12 @@ func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOpt
 			return err
 		}
 	}
-	if run.many && !run.request.Stdin && !c.WantsJSON() && !selection.ReadsInput() && hasUnreadFile(c) {
-		c.Notef("fleet: the machines do not get your standard input; add -i to send it")
+	if !request.Stdin && !selection.ReadsInput() {
+		atEnd, err := opts.input.WarnOfUnsent(ctx, c, via.Behalf, len(machines) > 1 && !selection.DryRun)
+		if err != nil {
+			return err
+		}
+		defer atEnd()
 	}
 	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
 		if run.input, err = sharedInput(c); err != nil {
@@ -165,7 +171,7 @@ func execRequest(c *command.Call, opts execOptions) (wire.SessionRequest, error)
 		Argv:      c.Rest,
 		Workspace: opts.place.Workspace,
 		Dir:       opts.place.Dir,
-		Stdin:     opts.input || (opts.terminal && !opts.detach),
+		Stdin:     opts.input.Send || (opts.terminal && !opts.detach),
 		Name:      opts.name.value,
 	}
 	if opts.terminal {

@@ -3,7 +3,6 @@ package session
 import (
 	"fmt"
 	"io"
-	"os"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -32,21 +31,6 @@ func sharedInput(c *command.Call) ([]byte, error) {
 			WithHint("fleet cp copies a file of any size to many machines")
 	}
 	return input, nil
-}
-
-// hasUnreadFile reports whether standard input is a non-empty file that is still at offset 0. This is true for
-// "fleet exec … <script", but not inside a "while read" loop.
-func hasUnreadFile(c *command.Call) bool {
-	f, ok := c.Stdin.(*os.File)
-	if !ok {
-		return false
-	}
-	st, err := f.Stat()
-	if err != nil || !st.Mode().IsRegular() || st.Size() == 0 {
-		return false
-	}
-	at, err := f.Seek(0, io.SeekCurrent)
-	return err == nil && at == 0
 }
 
 // useScript makes the session read the script of --script from its standard input, so that it is in no list of processes.

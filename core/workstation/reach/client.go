@@ -27,6 +27,8 @@ type Behalf interface {
 	Stderr() io.Writer
 	// ClientStreams describes the streams of the client process.
 	ClientStreams() quick.Streams
+	// IfInput returns a writer for a message that the client prints once, and only if its standard input has data.
+	IfInput() io.Writer
 	// Gap reports that n bytes of the session's output are missing.
 	Gap(n int64)
 	// Flush sends the buffered output to the client.

@@ -54,14 +54,6 @@ func limit(fd, option int, d time.Duration) error {
 	return syscall.SetsockoptTimeval(fd, syscall.SOL_SOCKET, option, &t)
 }
 
-// pollfd mirrors struct pollfd from poll(2).
-type pollfd struct {
-	fd              int32
-	events, revents int16
-}
-
-const readable = 1 // POLLIN
-
 // patient removes the read timeout.
 func (f file) patient() error { return limit(int(f), syscall.SO_RCVTIMEO, 0) }
 

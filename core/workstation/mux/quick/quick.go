@@ -58,6 +58,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire/sessionid"
 	"fleet.example/fleet/core/system/interrupt"
 	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/stdin"
 )
 
 // First is how long this program waits for Begin before it hands the command to fleet-host. Unlike this
@@ -116,6 +117,7 @@ type attempt struct {
 	begun    atomic.Bool
 	at       int64         // the offset of the next byte of the session's output
 	failed   syscall.Errno // why writing the output failed, or 0
+	warned   bool          // see IfInput
 	enlarged bool          // the pipe has been enlarged to pipeSize
 
 	reading sync.Mutex // held while standard input is read
@@ -357,6 +359,8 @@ func (a *attempt) follow() (exit int, err error) {
 		switch kind {
 		case Stdout, Stderr, Notice:
 			err = a.write(kind, n, buf)
+		case IfInput:
+			err = a.warnOfInput(n, buf)
 		case Gap:
 			a.at += n
 		case Exit:
@@ -371,6 +375,16 @@ func (a *attempt) follow() (exit int, err error) {
 			return 0, err
 		}
 	}
+}
+
+// warnOfInput handles an IfInput frame of n bytes.
+func (a *attempt) warnOfInput(n int64, buf []byte) error {
+	if a.warned || stdin.Look(int(a.stdin.Fd()), 0) != stdin.Waiting {
+		_, err := io.CopyN(io.Discard, a.pipe, n)
+		return err
+	}
+	a.warned = true
+	return a.write(Notice, n, buf)
 }
 
 // write moves n bytes from the pipe to standard output or standard error, depending on kind. After
@@ -450,7 +464,8 @@ func (a *attempt) feed() {
 		if _, err := a.socket.Read(buf[:1]); err != nil {
 			return
 		}
-		await(int(a.stdin.Fd()))
+		for !stdin.Await(int(a.stdin.Fd()), time.Hour) {
+		}
 		a.reading.Lock()
 		n, err := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
 		if err != nil && a.streams&StdinTerminal != 0 && (err != io.EOF || width(int(a.stdin.Fd())) == 0) {

@@ -5,14 +5,6 @@ import (
 	"unsafe"
 )
 
-// await waits until fd is readable.
-func await(fd int) {
-	p := pollfd{fd: int32(fd), events: readable}
-	for p.revents == 0 {
-		syscall.Syscall(syscall.SYS_POLL, uintptr(unsafe.Pointer(&p)), 1, ^uintptr(0))
-	}
-}
-
 // move always fails, because macOS has no splice(2).
 func move(int, int, int64) (int64, error) { return 0, syscall.ENOTSUP }
 

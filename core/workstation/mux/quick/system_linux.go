@@ -1,9 +1,6 @@
 package quick
 
-import (
-	"syscall"
-	"unsafe"
-)
+import "syscall"
 
 // peerUID returns the user ID of the process that listens on the socket.
 func peerUID(fd int) (int, error) {
@@ -12,14 +9,6 @@ func peerUID(fd int) (int, error) {
 		return -1, err
 	}
 	return int(cred.Uid), nil
-}
-
-// await waits until fd is readable.
-func await(fd int) {
-	p := pollfd{fd: int32(fd), events: readable}
-	for p.revents == 0 {
-		syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, 0, 0, 0, 0)
-	}
 }
 
 // move moves at most n bytes from a pipe to another file, without copying them into the memory of

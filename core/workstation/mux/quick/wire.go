@@ -30,8 +30,10 @@ const (
 	Stdout = 'o' // length of the session output that follows, in bytes
 	Stderr = 'e'
 	Notice = 'n' // length of the message that follows, which fleet prints on standard error
-	Gap    = 'g' // number of bytes of output that are missing because the machine deleted them
+	Gap    = 'g' // number of bytes of output that are missing because the machine deleted or skipped them
 	Exit   = 'x' // the exit code
+	// IfInput is like Notice, but fleet prints the message only if input waits on its standard input, and only once.
+	IfInput = 'w'
 )
 
 // These are the frame kinds that fleet sends over the socket. Each frame also carries an integer, whose

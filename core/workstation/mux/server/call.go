@@ -273,6 +273,9 @@ func (c *Call) Gap(n int64) {
 // Flush is called or maxCollected is reached.
 func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 
+// IfInput returns a writer for quick.IfInput.
+func (c *Call) IfInput() io.Writer { return c.Writer(quick.IfInput) }
+
 type writer struct {
 	call *Call
 	kind byte
@@ -327,7 +330,7 @@ func (c *Call) put(kind byte, p []byte) error {
 		c.frame = append(c.frame, p[:n]...)
 		p = p[n:]
 	}
-	if kind == quick.Notice {
+	if kind == quick.Notice || kind == quick.IfInput {
 		return c.flush()
 	}
 	return nil

@@ -1,0 +1,105 @@
+package reach
+
+import (
+	"context"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/stdin"
+)
+
+// Input holds -i and -n of a command that runs something on machines.
+//
+// The invariant: input that the machines do not get is reported, and never consumed, so a "while read" loop keeps its lines.
+type Input struct {
+	Send bool // -i
+	None bool // -n
+}
+
+// Flags returns -i, with a description, and -n.
+func (in *Input) Flags(usage string) command.Flags {
+	return command.Flags{
+		command.Bool(&in.Send, "i", usage),
+		command.Bool(&in.None, "n", "ignore standard input without a warning, as in a while read loop"),
+	}
+}
+
+// Check rejects conflicting flags.
+func (in Input) Check() error {
+	if in.Send && in.None {
+		return fault.Usagef("-i and -n exclude each other")
+	}
+	return nil
+}
+
+const unsentWarning = "fleet: warning: the command does not get your standard input; add -i to send it, or -n if you mean none"
+
+// writerStart is how long a script's command for several machines waits for the first byte in a pipe.
+const writerStart = 50 * time.Millisecond
+
+// WarnOfUnsent warns of input that the command will not get. For several machines, it also asks a person who has typed the
+// command. Call it before anything starts, and after fleet itself has read its input. Call atEnd() after the command, because
+// the writer of a pipe can be slow. client is nil outside the mux.
+func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf, many bool) (atEnd func(), err error) {
+	nothing := func() {}
+	if in.Send || in.None {
+		return nothing, nil
+	}
+	if client != nil {
+		warn := func() { io.WriteString(c.Stderr.Through(client.IfInput()).Messages(), unsentWarning+"\n") }
+		warn()
+		return warn, nil
+	}
+	file, isFile := c.Stdin.(*os.File)
+	if !isFile {
+		return nothing, nil
+	}
+	var patience time.Duration
+	if many {
+		patience = writerStart
+	}
+	state := stdin.Look(int(file.Fd()), patience)
+	if state == stdin.None {
+		return nothing, nil
+	}
+	terminal := terminalOfTypedCommand()
+	if terminal == nil && state == stdin.Open { // many programs give their children a pipe, and never use it
+		return func() {
+			if stdin.Look(int(file.Fd()), 0) == stdin.Waiting {
+				c.Notef(unsentWarning)
+			}
+		}, nil
+	}
+	c.Notef(unsentWarning)
+	if terminal == nil {
+		return nothing, nil
+	}
+	defer terminal.Close()
+	person := &command.Call{Stdin: terminal, Stderr: command.NewText(terminal)}
+	return nothing, person.Agree(ctx, !many || c.NoInput(), "Run it on these machines without your input? [y/N] ")
+}
+
+// terminalOfTypedCommand opens the terminal if this process is a foreground job of an interactive shell, and otherwise returns
+// nil. Such a shell gives each job a process group, while the commands of a script share the script's group.
+func terminalOfTypedCommand() *os.File {
+	group := unix.Getpgrp()
+	session, _ := unix.Getsid(0)
+	parentSession, _ := unix.Getsid(os.Getppid())
+	if parentGroup, err := unix.Getpgid(os.Getppid()); err != nil || parentGroup == group || parentSession != session {
+		return nil
+	}
+	terminal, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
+	if err != nil {
+		return nil
+	}
+	if foreground, _ := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP); foreground != group {
+		terminal.Close()
+		return nil
+	}
+	return terminal
+}
