@@ -11,6 +11,7 @@ type arrivals struct {
 	net.Conn
 	mu   sync.Mutex
 	next chan struct{} // closed when more bytes arrive; nil if nobody waits
+	last time.Time     // when bytes last arrived
 	bulk time.Time     // the time of the last write of at least bulkWrite bytes
 }
 
@@ -38,11 +39,25 @@ func (a *arrivals) Read(b []byte) (int, error) {
 	n, err := a.Conn.Read(b)
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if n > 0 {
+		a.last = time.Now()
+	}
 	if n > 0 && a.next != nil {
 		close(a.next)
 		a.next = nil
 	}
 	return n, err
+}
+
+// maxQueued is how long the answer to a keepalive may wait behind other data.
+const maxQueued = 10 * time.Minute
+
+// timeLeft returns how much longer to wait for the answer to a keepalive. Any arriving data is a sign of life, because on
+// a slow link the answer queues behind a copy.
+func (a *arrivals) timeLeft(asked time.Time, within time.Duration) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return min(within-time.Since(a.last), maxQueued-time.Since(asked))
 }
 
 // NextArrival returns a channel that is closed when the server sends anything. Until then, all calls

@@ -356,25 +356,29 @@ func (c *Conn) Close() error {
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.ended }
 
-// CheckAlive sends a keepalive. It closes the connection and returns false if no answer
-// comes in time.
+// CheckAlive sends a keepalive. It closes the connection and returns false if the server
+// sends nothing at all for the given time.
 func (c *Conn) CheckAlive(within time.Duration) bool {
 	answered := make(chan error, 1)
 	go func() { // this goroutine ends when the answer comes or the connection is closed
 		_, _, err := c.client.SendRequest("keepalive@openssh.com", true, nil)
 		answered <- err
 	}()
-	timer := time.NewTimer(within)
-	defer timer.Stop()
-	select {
-	case err := <-answered:
-		if err != nil {
-			c.client.Close()
+	asked := time.Now()
+	for left := within; left > 0; {
+		select {
+		case err := <-answered:
+			if err != nil {
+				c.client.Close()
+			}
+			return err == nil
+		case <-time.After(left):
+			if left = c.arrivals.timeLeft(asked, within); left <= 0 {
+				c.notef("no answer from %s within %s, closing the connection", c.Config, within)
+			}
+		case <-c.closed:
+			left = 0
 		}
-		return err == nil
-	case <-timer.C:
-		c.notef("no answer from %s within %s, closing the connection", c.Config, within)
-	case <-c.closed:
 	}
 	c.client.Close()
 	<-answered

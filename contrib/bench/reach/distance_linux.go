@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -55,7 +56,7 @@ func distance(ctx context.Context, b *bench) error {
 	if err := f.script("fleet mux start; fleet exec box -- true; $ssh -fNM box >/dev/null 2>&1; head -c 30000000 /dev/urandom >dump"); err != nil {
 		return err
 	}
-	for _, measure := range []func() error{f.returns, f.interrupts, f.input} {
+	for _, measure := range []func() error{f.returns, f.interrupts, f.forwards, f.echoesDuringCopy, f.input, f.largeCopy} {
 		if err := measure(); err != nil {
 			return err
 		}
@@ -143,4 +144,58 @@ func (f farBox) input() error {
 	return turns(farRounds,
 		f.line("ssh, 30 MB of input", "sh", f.shellArgs("$ssh box wc -c <dump")...),
 		f.line("fleet exec -i, 30 MB of input", "sh", f.shellArgs("fleet exec -i box -- wc -c <dump")...))
+}
+
+// forwards makes 200 requests, six at once and each over a new connection.
+func (f farBox) forwards() error {
+	err := f.script(`fleet exec box --detach -- sh -c 'head -c 5000 /dev/urandom >page; exec busybox httpd -f -p 127.0.0.1:8080'
+$ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
+	if err != nil {
+		return err
+	}
+	requests := func(name, port string) line {
+		return f.line(name+", 200 requests", "sh", "-c", "curl -fsS -Z --parallel-immediate --parallel-max 6 'http://127.0.0.1:"+port+"/page?[1-200]' >/dev/null")
+	}
+	return f.inWindow("fleet forward box 18082:8080", func(p *typist) error {
+		if err := p.await(" -> "); err != nil {
+			return err
+		}
+		return turns(farRounds, requests("ssh -L", "18081"), requests("fleet forward", "18082"))
+	})
+}
+
+func (f farBox) echoesDuringCopy() error {
+	for _, tool := range [][2]string{{"$ssh -t box", "scp -F config dump box:first"}, {"fleet shell box", "fleet cp dump box:second"}} {
+		err := f.inWindow(tool[0], func(p *typist) error {
+			if err := p.begin(); err != nil {
+				return err
+			}
+			copied := make(chan error, 1)
+			go func() { copied <- f.script(tool[1]) }()
+			time.Sleep(2 * time.Second) // the queues fill
+			var took []time.Duration
+			for len(copied) == 0 || took == nil {
+				d, err := p.stroke()
+				if err != nil {
+					return errors.Join(err, <-copied)
+				}
+				took = append(took, d)
+			}
+			spread("echo during "+tool[1], took)
+			return <-copied
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// largeCopy shows that a copy still gets its lanes on a fast link.
+func (f farBox) largeCopy() error {
+	f.setSpeed(0)
+	if err := f.script("head -c 1G /dev/urandom >large"); err != nil {
+		return err
+	}
+	return turns(1, f.line("fleet cp, 1 GiB without a limit", "fleet", "cp", f.dir+"/large", "box:"))
 }

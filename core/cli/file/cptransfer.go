@@ -187,10 +187,11 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 		wg.Go(func() { splice(ctx, streams[0], streams[1]) })
 		return nil
 	}
+	var meter agentclient.CopyMeter
 	addLanes := func() {
-		wg.Go(func() { agentclient.WidenCopy(ctx, ends, joinLane) })
+		wg.Go(func() { agentclient.WidenCopy(ctx, ends, &meter, joinLane) })
 	}
-	result, err := tree.Relay(ctx, from, to, tree.RelayOptions{Trouble: t.addProblem, Progress: t.setProgress, WantsLanes: addLanes})
+	result, err := tree.Relay(ctx, from, to, tree.RelayOptions{Trouble: t.addProblem, Progress: meter.Before(t.setProgress), WantsLanes: addLanes})
 	return agentclient.CopyOutcome{Result: result, Begun: true}, err
 }
 

@@ -59,7 +59,8 @@ type Client struct {
 	http   *http.Client
 	tr     *http.Transport
 
-	answered atomic.Bool // true once this client has received a response
+	answered  atomic.Bool  // true once this client has received a response
+	roundTrip atomic.Int64 // the shortest time until the answer to an upgrade, in nanoseconds; 0 before the first
 
 	mu    sync.Mutex
 	token secret.Text

@@ -2,13 +2,14 @@ package agentclient
 
 import (
 	"context"
-	"math"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/protocol/tree"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
@@ -52,10 +53,12 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		c.Accepted(a)
 	}
 	sum := tree.Sum(a.Sum == wire.TreeSumXXH64)
+	var meter CopyMeter
+	c.Progress = meter.Before(c.Progress)
 	addLanes := func(add func(net.Conn) error) func() {
 		return func() {
 			wg.Go(func() {
-				WidenCopy(ctx, []CopyPlace{{client, req.ID}}, func(lanes []net.Conn) error { return add(lanes[0]) })
+				WidenCopy(ctx, []CopyPlace{{client, req.ID}}, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
 			})
 		}
 	}
@@ -80,36 +83,66 @@ type CopyPlace struct {
 	ID     string // the ID of the copy, as in wire.TreeRequest
 }
 
-// An SSH channel carries at most one window of data per round trip. OpenSSH's window is 2 MiB. Over
-// a long distance, several channels are therefore faster. A copy uses awayLanes additional
-// connections if the round-trip time is at least awayFrom, and farLanes if it is at least farFrom.
+// CopyMeter measures the speed of a copy for WidenCopy.
+type CopyMeter struct{ written atomic.Int64 }
+
+// Before returns a progress function that feeds the meter and then calls next(), which can be nil.
+func (m *CopyMeter) Before(next func(files, bytes int64)) func(files, bytes int64) {
+	return func(files, bytes int64) {
+		m.written.Store(bytes)
+		if next != nil {
+			next(files, bytes)
+		}
+	}
+}
+
 const (
-	awayFrom, awayLanes = 10 * time.Millisecond, 3
-	farFrom, farLanes   = 40 * time.Millisecond, 7
+	// channelWindow is how many bytes a channel of OpenSSH carries in one round trip.
+	channelWindow = 2 << 20
+	// minSample covers several progress reports.
+	minSample = 300 * time.Millisecond
 )
 
-// WidenCopy speeds up a copy over a high-latency link by opening parallel connections ("lanes"). For each
-// lane, it dials every agent in `places` and passes the connections to add().
-func WidenCopy(ctx context.Context, places []CopyPlace, add func([]net.Conn) error) {
+// widenings lists the steps by which a copy grows: the connections that it adds, and the round-trip time from which they help.
+var widenings = []struct {
+	lanes int
+	from  time.Duration
+}{{3, 10 * time.Millisecond}, {4, 40 * time.Millisecond}}
+
+// awaitFullWindows returns true when the copy moves at least half of what the windows of its connections allow, and false when
+// the context ends.
+func (m *CopyMeter) awaitFullWindows(ctx context.Context, connections int, rtt time.Duration) bool {
+	for {
+		before, began := m.written.Load(), time.Now()
+		if !backoff.Sleep(ctx, max(minSample, 2*rtt)) {
+			return false
+		}
+		allowed := float64(connections*channelWindow) * float64(time.Since(began)) / float64(rtt)
+		if float64(m.written.Load()-before) >= allowed/2 {
+			return true
+		}
+	}
+}
+
+// WidenCopy opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
+// lengthen the queue in which keystrokes wait. For each lane, WidenCopy dials every agent in `places` and passes the
+// connections to add(). The caller must end the context with the copy.
+func WidenCopy(ctx context.Context, places []CopyPlace, meter *CopyMeter, add func([]net.Conn) error) {
 	var rtt time.Duration
 	for _, p := range places {
-		best := time.Duration(math.MaxInt64)
-		for range 2 { // measure twice, because the first request can include the time to connect
-			began := time.Now()
-			if _, err := p.Client.Identity(ctx); err != nil {
-				return
-			}
-			best = min(best, time.Since(began))
+		rtt = max(rtt, time.Duration(p.Client.roundTrip.Load())) // from before the copy has filled any queue
+	}
+	connections := 1
+	for _, step := range widenings {
+		if rtt < step.from || !meter.awaitFullWindows(ctx, connections, rtt) {
+			return
 		}
-		rtt = max(rtt, best)
+		openLanes(ctx, places, step.lanes, add)
+		connections += step.lanes
 	}
-	n := 0
-	switch {
-	case rtt >= farFrom:
-		n = farLanes
-	case rtt >= awayFrom:
-		n = awayLanes
-	}
+}
+
+func openLanes(ctx context.Context, places []CopyPlace, n int, add func([]net.Conn) error) {
 	var wg sync.WaitGroup
 	for range n {
 		wg.Go(func() {

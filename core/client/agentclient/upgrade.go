@@ -45,6 +45,7 @@ func (c *Client) ask(ctx context.Context, method, path string, token secret.Text
 	prepare := prepareFollowerOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
 		method, path, token.Reveal(), connection(protocol)+prepare.header(), len(body))
+	asked := time.Now()
 	if _, err := nc.Write(append([]byte(head), body...)); err != nil {
 		return nil, err
 	}
@@ -68,6 +69,9 @@ func (c *Client) ask(ctx context.Context, method, path string, token secret.Text
 	}
 	if !stop() {
 		return nil, ctx.Err()
+	}
+	if took, best := int64(time.Since(asked)), c.roundTrip.Load(); best == 0 || took < best {
+		c.roundTrip.Store(took)
 	}
 	early, _ := r.Peek(r.Buffered()) // bytes of the stream that arrived with the header
 	resp.Body = &buffered{nc, early}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync"
 
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -186,7 +187,7 @@ type linked struct {
 	ahead net.Conn    // an unused stream that Token opened, kept for the next Dial
 	token secret.Text // the token that came with that stream
 	// dialed is true after the first Dial. Later calls ask the mux for a new stream, because a stream that it
-	// opened in advance may be dead.
+	// opened in advance may be dead. A forward takes that risk.
 	dialed bool
 	warned bool
 	// failure is the error of TryLogin or passSudo. The next request returns it, instead of waiting for the host again.
@@ -239,7 +240,7 @@ func Explain(t Target, explain func(error) error) {
 func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
 	t.mu.Lock()
 	conn := t.ahead
-	fresh := t.dialed
+	fresh := !agentclient.AcceptsSpare(ctx) && t.dialed
 	t.ahead = nil
 	t.dialed = true
 	t.mu.Unlock()

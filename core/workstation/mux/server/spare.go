@@ -12,6 +12,8 @@ import (
 const (
 	// maxSpares is how many spare streams are kept for each agent.
 	maxSpares = 2
+	// burstSpares is how many more are kept while calls come faster than spares. A browser opens six connections.
+	burstSpares = 6
 	// spareAge is the age at which the server closes a spare stream. It is slightly shorter than the
 	// agent's own timeout for unused streams.
 	spareAge = 90 * time.Second
@@ -25,6 +27,7 @@ type spares struct {
 	mu     sync.Mutex
 	list   []*spare
 	coming int
+	burst  int // up to burstSpares
 	ended  bool
 }
 
@@ -120,6 +123,9 @@ func (p *spares) take() net.Conn {
 		}
 		s.Close()
 	}
+	if p.coming > 0 {
+		p.burst = min(p.burst+1, burstSpares)
+	}
 	return nil
 }
 
@@ -130,7 +136,7 @@ func (p *spares) wanted() int {
 	if p.ended {
 		return 0
 	}
-	n := max(0, maxSpares-len(p.list)-p.coming)
+	n := max(0, maxSpares+p.burst-len(p.list)-p.coming)
 	p.coming += n
 	return n
 }
@@ -157,6 +163,7 @@ func (p *spares) refresh() {
 		if s.good() {
 			kept = append(kept, s)
 		} else {
+			p.burst = 0
 			s.Close()
 		}
 	}

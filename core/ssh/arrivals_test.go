@@ -1,0 +1,52 @@
+package ssh
+
+import (
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// deafServer answers no request until its connection is closed.
+type deafServer struct {
+	ssh.Conn
+	closed chan struct{}
+}
+
+func (d deafServer) SendRequest(string, bool, []byte) (bool, []byte, error) {
+	<-d.closed
+	return false, nil, io.EOF
+}
+
+func (d deafServer) Close() error {
+	close(d.closed)
+	return nil
+}
+
+func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
+	const within = 15 * time.Second
+	for dataFor, want := range map[time.Duration]time.Duration{0: within, time.Minute: time.Minute + within, time.Hour: maxQueued} {
+		synctest.Test(t, func(t *testing.T) {
+			near, far := net.Pipe()
+			c := &Conn{arrivals: &arrivals{Conn: near}, client: &ssh.Client{Conn: deafServer{closed: make(chan struct{})}}, notef: t.Logf}
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			wg.Go(func() { io.Copy(io.Discard, c.arrivals) })
+			wg.Go(func() {
+				defer far.Close()
+				for range dataFor / time.Second {
+					time.Sleep(time.Second)
+					far.Write([]byte{0})
+				}
+			})
+			began := time.Now()
+			if c.CheckAlive(within) || time.Since(began) != want {
+				t.Errorf("with data for %v, the connection has lasted %v, want %v", dataFor, time.Since(began), want)
+			}
+		})
+	}
+}
