@@ -31,6 +31,7 @@ type conn struct {
 	request    frame.AttachRequest // written once, under session.mu
 	size       windowSize          // of the client's terminal; only the receiving goroutine uses it
 	silent     atomic.Bool         // see setSilent
+	dropped    atomic.Bool         // the session host has closed the connection, and not the client
 	clientLeft chan struct{}       // closed when the client has disconnected
 	acked      atomic.Int64        // the client has acknowledged the output below this offset
 	wake       chan struct{}
@@ -204,10 +205,10 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
-	switch {
-	case c.outbox.sentExit && a.Confirms:
+	if c.outbox.sentExit && a.Confirms {
 		<-received // session.drain limits this wait
-	case c.outbox.sentExit:
+	}
+	if c.outbox.sentExit && !c.dropped.Load() { // Received can be lost when fleet exits, so the client's own close counts too
 		c.s.markRead()
 	}
 	c.nc.Close()
@@ -224,6 +225,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			if errors.Is(err, frame.ErrMalformed) {
 				return err
 			}
+			c.dropped.Store(errors.Is(err, net.ErrClosed))
 			return nil
 		}
 		silence.Reset(reconnectWindow)
@@ -264,7 +266,6 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			c.recordAck(offset)
 		case frame.Received:
 			c.recordAck(c.s.spool.State().End)
-			c.s.markRead()
 			return nil
 		case frame.Ping:
 			if len(p) <= 64 {

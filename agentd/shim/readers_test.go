@@ -2,8 +2,11 @@ package shim
 
 import (
 	"bytes"
+	"errors"
+	"io"
 	"math"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -153,4 +156,42 @@ func TestDeliveredOutputOfRshIsDeleted(t *testing.T) {
 			t.Errorf("got %+v, want an empty spool", st)
 		}
 	})
+}
+
+func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
+	for _, arrives := range []bool{true, false} {
+		dir := t.TempDir()
+		s := newLimitedTestSession(t, dir)
+		s.cfg.Dir = dir
+		s.exit = &frame.ExitStatus{}
+		close(s.exited)
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer listener.Close()
+		client, err := net.Dial("tcp", listener.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		host, acceptErr := listener.Accept()
+		s.lock, err = os.Create(dir + "/" + LockFile)
+		if err := errors.Join(acceptErr, err); err != nil {
+			t.Fatal(err)
+		}
+		defer s.lock.Close()
+		s.serve(host)
+		client.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{Confirms: true}))
+		io.Copy(io.Discard, client)
+		if arrives {
+			client.Close()
+		} else {
+			host.Close() // as after drainTimeout
+		}
+		s.wg.Wait()
+		if Marked(dir, ReadFile) != arrives {
+			t.Errorf("the end arrives: %t; the mark says otherwise", arrives)
+		}
+	}
 }

@@ -18,11 +18,10 @@ func Replay(nc net.Conn, r *frame.Reader, id, dir string) error {
 	nc.SetDeadline(time.Now().Add(drainTimeout))
 	if err != nil {
 		buf = frame.AppendJSON(buf, frame.Error, frame.ErrorDetail{Code: wire.CodeInternal, Message: "cannot read the session's stored output: " + err.Error()})
-	}
-	_, gone := nc.Write(buf)
-	if err == nil && gone == nil {
+	} else {
 		Mark(dir, ReadFile) // without the mark, the session only stays longer
 	}
+	_, gone := nc.Write(buf)
 	return errors.Join(err, gone)
 }
 

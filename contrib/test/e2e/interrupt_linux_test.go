@@ -121,7 +121,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	w.screen(&screen, "caught\r\n") // while connected, Ctrl-C goes to the command
 	proxy.Refuse(true)
 	proxy.Reset()
-	w.screen(&screen, "reconnecting\x1b8")
+	w.screen(&screen, "reconnecting\r\n")
 	w.screen(&screen, "not reconnected yet")
 	io.WriteString(master, "\x03")
 	w.interrupted("a terminal", c, screen.String, "")

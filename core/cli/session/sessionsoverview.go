@@ -99,7 +99,11 @@ func overviewCells(s wire.Session) []screen.Cell {
 	} else if s.IdleS > 0 {
 		idle = printable.Age(time.Duration(s.IdleS) * time.Second)
 	}
-	program := cmp.Or(s.Program, sessionCommand(s))
+	program := s.Program
+	isWrapper := s.Program == s.Argv0 && len(s.Argv) > 1 && s.Alert+s.Title == "" // "sh" alone says nothing
+	if program == "" || isWrapper {
+		program = sessionCommand(s)
+	}
 	if s.Alert != "" && s.Alert != ansi.Bell {
 		program += ": " + s.Alert
 	} else if s.Title != "" {
