@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -98,7 +97,7 @@ func (m *Manager) Remove(ctx context.Context, name string, req wire.WorkspaceRem
 	}
 	keptName := m.keptName(r)
 	if len(done.Unsaved) > 0 {
-		err = durable.Rename(r.Path, keptPath(r, keptName))
+		err = m.moveAside(ctx, r, keptPath(r, keptName))
 	} else {
 		err = rmtree.Remove(r.Path)
 	}

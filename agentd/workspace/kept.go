@@ -23,10 +23,10 @@ import (
 // modification time is that of the removal. Older agents ignore both entries.
 
 const (
-	keptExtension = ".kept"
-	keepFor       = 14 * 24 * time.Hour
-	// keepAtLeast is how long work stays on a disk that is low, but not nearly full.
-	keepAtLeast = 24 * time.Hour
+	keptExtension  = ".kept"
+	keepFor        = 14 * 24 * time.Hour
+	keepOnLowDisk  = 24 * time.Hour
+	keepOnFullDisk = time.Hour
 	// worthFreeing is the least size, in bytes, of work that is deleted to make room.
 	worthFreeing = 1 << 20
 	sweepEvery   = 5 * time.Minute
@@ -50,6 +50,32 @@ func (m *Manager) keptName(r *record) string {
 	}
 }
 
+// moveAside renames the directory of a workspace. git links worktrees by absolute paths, so moveAside then tries to repair them.
+func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
+	from := realPath(r.Path)
+	if err := durable.Rename(r.Path, to); err != nil {
+		return err
+	}
+	g, noGit := m.git(ctx, r, nil)
+	if noGit != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	var in contents
+	in.scan(ctx, to, true)
+	for _, dir := range append(in.checkouts, in.gitDirs...) {
+		paths, _ := g.linkedWorktrees(ctx, dir)
+		for _, path := range paths {
+			if rest, isInside := strings.CutPrefix(path, from+"/"); isInside {
+				path = filepath.Join(to, rest)
+			}
+			g.run(ctx, dir, "worktree", "repair", path)
+		}
+	}
+	return nil
+}
+
 // retireRecord ends a removal. It returns nil if the directory has not been moved aside.
 func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace, error) {
 	if !exists(keptPath(r, keptName)) {
@@ -59,7 +85,11 @@ func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace,
 	if err := durable.Rename(m.recordPath(r.Name), m.keptRecord(keptName)); err != nil {
 		return nil, err
 	}
-	return m.loadKept(keptName)
+	kept, err := m.loadKept(keptName)
+	if err == nil {
+		shortenForDisk(kept)
+	}
+	return kept, err
 }
 
 func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
@@ -80,7 +110,11 @@ func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
 
 // Kept lists the directories that were moved aside and are still there, the oldest first. The result is not nil.
 func (m *Manager) Kept() []wire.KeptWorkspace {
-	return slices.DeleteFunc(m.keptRecords(), func(k wire.KeptWorkspace) bool { return !exists(k.Path) })
+	all := m.keptRecords()
+	for i := range all {
+		shortenForDisk(&all[i])
+	}
+	return slices.DeleteFunc(all, func(k wire.KeptWorkspace) bool { return !exists(k.Path) })
 }
 
 // keptRecords skips what it cannot read, so such work is never deleted.
@@ -127,7 +161,7 @@ func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path
 	for _, kept := range m.keptRecords() {
 		age := keepFor - kept.Until.Sub(now)
 		isDue := age >= keepFor
-		if !isDue && diskOf(kept.Path).needsRoom(age) {
+		if !isDue && age >= diskOf(kept.Path).keepsFor() {
 			isDue = m.measure(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= worthFreeing
 		}
 		if isDue && ctx.Err() == nil && m.Free(kept.Name) != nil {
@@ -147,10 +181,18 @@ func diskOf(path string) disk {
 	return disk{free: st.Bavail * uint64(st.Bsize), total: st.Blocks * uint64(st.Bsize)}
 }
 
-// needsRoom reports whether work of this age must go. The limits are those of the blocker disk_floor, except on a small disk.
-func (d disk) needsRoom(age time.Duration) bool {
-	if age < keepAtLeast {
-		return d.free < min(floor.DiskBlock, d.total/10)
+// keepsFor returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
+func (d disk) keepsFor() time.Duration {
+	switch {
+	case d.free < min(floor.DiskBlock, d.total/10):
+		return keepOnFullDisk
+	case d.free < min(floor.DiskWarn, d.total/10):
+		return keepOnLowDisk
 	}
-	return d.free < min(floor.DiskWarn, d.total/10)
+	return keepFor
+}
+
+// shortenForDisk moves Until forward if the disk is low already.
+func shortenForDisk(kept *wire.KeptWorkspace) {
+	kept.Until.Time = kept.Until.Add(diskOf(kept.Path).keepsFor() - keepFor)
 }

@@ -40,6 +40,9 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		"left-detached":      {"git checkout -q --detach &&" + commit + "&& git checkout -q main", "", true},
 		"worktree":           {ignore + "git worktree add -q deep/er/w && touch deep/er/w/new", "", true},
 		"outer-worktree":     {"git worktree add -q ../../outer", "", true},
+		"left-in-worktree":   {ignore + "git worktree add -q --detach deep/w && cd deep/w &&" + commit + "&& git checkout -qb z main", "", true},
+		"clean-worktree":     {work: ignore + "git worktree add -q deep/w"},
+		"dropped-submodule":  {work: "git rm -q lib &&" + commit + "&& git push -q origin HEAD:dropped"},
 		"nested":             {ignore + "cd deep/er && git init -q &&" + commit, "", true},
 		"bare":               {ignore + "git clone -q --bare . deep/er/b", "", true},
 		"submodule-file":     {"touch lib/new", "", true},
@@ -54,6 +57,12 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		if kept := done.Kept != nil && exists(done.Kept.Path+"/file"); kept != c.kept || exists(path) {
 			t.Errorf("%s: %+v", name, done)
 		}
+	}
+	w.sh("git -C outer status && git -C workspaces/.worktree@*/deep/er/w status")
+	w.create(wire.WorkspaceRequest{Name: "two", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: w.repo, Branch: "other", Dir: "api"}}})
+	w.sh("rm -rf workspaces/two/api/.git")
+	if w.removeOrKeep("two").Kept == nil {
+		t.Error("the files of a former checkout are gone")
 	}
 }
 
@@ -88,8 +97,9 @@ func TestKeptWorkGoesWhenItIsOldOrTheDiskIsLow(t *testing.T) {
 		"recent":       {"2000000", 13 * day, disk{5 << 30, 99 << 30}, true},
 		"old":          {"1", 15 * day, disk{5 << 30, 99 << 30}, false},
 		"low":          {"2000000", 2 * day, disk{500 << 20, 99 << 30}, false},
-		"low-and-new":  {"2000000", 0, disk{500 << 20, 99 << 30}, true},
-		"full":         {"2000000", 0, disk{1 << 20, 99 << 30}, false},
+		"low-and-new":  {"2000000", 2 * time.Hour, disk{500 << 20, 99 << 30}, true},
+		"full":         {"2000000", 2 * time.Hour, disk{1 << 20, 99 << 30}, false},
+		"full-and-new": {"2000000", 0, disk{1 << 20, 99 << 30}, true},
 		"frees-little": {"1", 2 * day, disk{1 << 20, 99 << 30}, true},
 		"small-disk":   {"2000000", 2 * day, disk{500 << 20, 1 << 30}, true},
 		"unknown-disk": {"2000000", 2 * day, disk{}, true},

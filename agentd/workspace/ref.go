@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -25,13 +27,18 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	name := strings.TrimPrefix(p.Branch, "refs/heads/")
 	current, _ := g.output(ctx, dir, "symbolic-ref", "HEAD") // a detached HEAD has no name
 	current = strings.TrimPrefix(current, "refs/heads/")
+	isBranch := name != "HEAD" && g.commitOf(ctx, dir, remoteBranches+name) != ""
+	isOnlyName := !slices.ContainsFunc(g.r.Repos, func(other wire.WorkspaceRepo) bool { return other.Branch != p.Branch })
+	if g.r.Base != "" && isOnlyName && !isBranch { // the base asks for a branch, even if a tag has its name
+		return g.createBranch(ctx, p, dir, current)
+	}
 	commit, err := g.resolve(ctx, dir, p.Branch)
 	switch {
 	case err != nil:
 	case name == current:
 	case commit == "":
 		return g.createBranch(ctx, p, dir, current)
-	case name != "HEAD" && g.commitOf(ctx, dir, remoteBranches+name) != "":
+	case isBranch:
 		_, err = g.output(ctx, dir, "checkout", "--quiet", "-b", name, "--track", remoteBranches+name)
 	default:
 		g.notef("%s: checked out %s (%.*s), without a branch", p.URL, p.Branch, shortCommit, commit)
@@ -50,7 +57,7 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 // createBranch starts a branch at the workspace's base, or at the branch `current`. The new branch tracks nothing, so that git
 // push cannot change the base.
 func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, current string) error {
-	args := []string{"checkout", "--quiet", "--no-track", "-b", p.Branch}
+	args := []string{"checkout", "--quiet", "--no-track", "-b", strings.TrimPrefix(p.Branch, "refs/heads/")}
 	from := current
 	if g.r.Base != "" {
 		commit, err := g.resolveBase(ctx, dir)
@@ -92,7 +99,7 @@ func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
 		}
 	}
 	// A clone has only branches and tags.
-	isReview := strings.Count(name, "/") == 2 && (strings.HasPrefix(name, "pull/") || strings.HasPrefix(name, "merge-requests/"))
+	isReview, _ := regexp.MatchString(`^(pull|merge-requests)/\d+/(head|merge)$`, name)
 	isFullName := strings.HasPrefix(name, "refs/") || (isHex && len(name) >= fullCommit)
 	if !isReview && !isFullName {
 		return "", nil

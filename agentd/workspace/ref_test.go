@@ -44,6 +44,8 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 		"typing-error":    {"ohter", "", "one ohter", "created the branch ohter from main"},
 		"base":            {"fix", "other", "two fix", "created the branch fix from other"},
 		"base-tag":        {"fix/a", "v2", "hotfix fix/a", "from v2"},
+		"named-like-tag":  {"v2", "other", "two v2", "created the branch v2"},
+		"like-a-request":  {"pull/fix/login", "", "one pull/fix/login", "created"},
 		"unused-base":     {"other", "v1", "two other origin/other", "does not start at v1"},
 		"missing-base":    {"fix", "none", "", "the base none is not"},
 		"missing-unused":  {"other", "none", "", "the base none is not"},

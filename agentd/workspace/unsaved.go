@@ -49,6 +49,11 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 	defer cancel()
 	var in contents
 	in.scan(ctx, r.Path, false)
+	for _, p := range r.Repos { // hide() has made the first checkout ignore the others
+		if at := filepath.Join(r.Path, p.Dir); p.Dir != "" && !exists(filepath.Join(at, ".git")) {
+			in.scan(ctx, at, false)
+		}
+	}
 	all := []wire.UnsavedCheckout{}
 	add := func(found wire.UnsavedCheckout, doubt error) {
 		if doubt != nil {
@@ -66,6 +71,9 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 		err := noGit
 		if err == nil && i < len(in.checkouts) {
 			found.Uncommitted, err = g.countChanges(ctx, dir)
+		}
+		if err == nil && i == len(in.checkouts) { // the repository of a removed submodule names a directory that is gone
+			g.env = append(g.env, "GIT_WORK_TREE=.")
 		}
 		if err == nil {
 			err = g.countCommits(ctx, &found, counted)
@@ -147,32 +155,42 @@ func (g *git) hidesChange(ctx context.Context, dir, name, about string) bool {
 	return err != nil || !strings.Contains(about, object)
 }
 
-// countCommits fills in the stashes and the unpushed commits. `counted` has the repositories that are done, because several
-// directories can lead to one.
+// countCommits fills in the stashes and the unpushed commits. `counted` has the git directories that are done, because several
+// directories can lead to one. A linked worktree has a git directory of its own, and shares most refs with the main one.
 func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, counted map[string]bool) error {
-	gitDir, err := g.commonDir(ctx, found.Path)
-	if err != nil || counted[gitDir] {
+	own, shared, err := g.gitDirs(ctx, found.Path)
+	if err != nil || counted[own] {
 		return err
 	}
-	counted[gitDir] = true
-	stashes, stashErr := g.output(ctx, found.Path, "rev-list", "--ignore-missing", "--walk-reflogs", "refs/stash", "--")
-	found.Stashes = countLines(stashes)
-	if found.Stashes == 0 && g.commitOf(ctx, found.Path, "refs/stash") != "" { // its log has expired
-		found.Stashes = 1
+	counted[own] = true
+	doubt := checkSettled(own)
+	refs := []string{"HEAD", "--glob=refs/worktree", "--not", "--branches"}
+	if own == shared {
+		refs = []string{"--exclude=refs/stash", "--exclude=refs/prefetch/*", "--all", "--not"}
+		found.Stashes, err = g.countStashes(ctx, found.Path)
+		doubt = cmp.Or(doubt, err, g.checkWorktreesInside(ctx, found.Path))
 	}
 	revisions := g.abandonedCommits(ctx, found.Path)
-	fetched, _ := durable.ReadPrivate(filepath.Join(gitDir, fetchedFile), maxOut) // without it, more commits count
+	fetched, _ := durable.ReadPrivate(filepath.Join(shared, fetchedFile), maxOut) // without it, more commits count
 	for object := range strings.FieldsSeq(string(fetched)) {
 		revisions = append(revisions, "^"+object)
 	}
-	count := g.command(found.Path, "rev-list", "--count", "--ignore-missing", "--stdin", "--exclude=refs/stash", "--exclude=refs/prefetch/*", "--all", "--not", "--remotes", "--")
+	count := g.command(found.Path, slices.Concat([]string{"rev-list", "--count", "--ignore-missing", "--stdin"}, refs, []string{"--remotes", "--"})...)
 	count.input = strings.NewReader(strings.Join(revisions, "\n"))
 	out, tail, err := run(ctx, count)
 	if err != nil {
 		return fmt.Errorf("git rev-list failed: %w%s", err, quoted(tail))
 	}
 	found.Unpushed, err = strconv.Atoi(strings.TrimSpace(out))
-	return cmp.Or(stashErr, err, g.checkSettled(ctx, found.Path, gitDir))
+	return cmp.Or(doubt, err)
+}
+
+func (g *git) countStashes(ctx context.Context, dir string) (int, error) {
+	if g.commitOf(ctx, dir, "refs/stash") == "" {
+		return 0, nil
+	}
+	log, err := g.output(ctx, dir, "rev-list", "--walk-reflogs", "refs/stash", "--")
+	return max(1, countLines(log)), err // the log can have expired
 }
 
 // abandonedCommits returns the commits that HEAD has left while it was detached.
@@ -188,31 +206,48 @@ func (g *git) abandonedCommits(ctx context.Context, dir string) (commits []strin
 	return commits
 }
 
-// checkSettled returns an error if a repository holds state that cannot be counted.
-func (g *git) checkSettled(ctx context.Context, dir, gitDir string) error {
+// checkSettled returns an error if a git directory holds state that cannot be counted.
+func checkSettled(gitDir string) error {
 	for _, state := range []string{"rebase-merge", "rebase-apply", "MERGE_AUTOSTASH"} {
 		if exists(filepath.Join(gitDir, state)) {
 			return errors.New("a rebase or a merge is in progress")
 		}
 	}
-	isInside := func(path string) bool { return strings.HasPrefix(realPath(path)+"/", realPath(g.r.Path)+"/") }
-	list, err := g.output(ctx, dir, "worktree", "list", "--porcelain")
-	for line := range strings.SplitSeq(list, "\n") {
-		path, isPath := strings.CutPrefix(line, "worktree ")
-		if isPath && exists(path) && isInside(gitDir) && !isInside(path) {
+	return nil
+}
+
+func (g *git) checkWorktreesInside(ctx context.Context, dir string) error {
+	paths, err := g.linkedWorktrees(ctx, dir)
+	for _, path := range paths {
+		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.r.Path)+"/") {
 			return fmt.Errorf("the worktree %s needs this repository", path)
 		}
 	}
 	return err
 }
 
-// commonDir returns the directory that holds the refs and objects of the repository at dir.
-func (g *git) commonDir(ctx context.Context, dir string) (string, error) {
-	path, err := g.output(ctx, dir, "rev-parse", "--git-common-dir")
-	if !filepath.IsAbs(path) {
-		path = filepath.Join(dir, path)
+// linkedWorktrees returns the paths that a repository has recorded for its further worktrees.
+func (g *git) linkedWorktrees(ctx context.Context, dir string) (paths []string, err error) {
+	list, err := g.output(ctx, dir, "worktree", "list", "--porcelain")
+	for _, line := range strings.Split(list, "\n")[1:] {
+		if path, isPath := strings.CutPrefix(line, "worktree "); isPath {
+			paths = append(paths, path)
+		}
 	}
-	return realPath(path), err
+	return paths, err
+}
+
+// gitDirs returns the git directory of dir, and the one that all worktrees of its repository share.
+func (g *git) gitDirs(ctx context.Context, dir string) (own, shared string, err error) {
+	both, err := g.output(ctx, dir, "rev-parse", "--absolute-git-dir", "--git-common-dir")
+	if err != nil {
+		return "", "", err
+	}
+	own, shared, _ = strings.Cut(both, "\n")
+	if !filepath.IsAbs(shared) {
+		shared = filepath.Join(dir, shared)
+	}
+	return realPath(own), realPath(shared), nil
 }
 
 // recordFetched writes the fetchedFile of a new clone and its submodules. After a failure, more commits count as unpushed.

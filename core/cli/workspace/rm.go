@@ -3,6 +3,7 @@ package workspace
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
@@ -116,9 +117,15 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		noteUnsaved(c, checkouts)
 	}
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")
-	if err != nil || agreed {
-		// The person may count on the cleanup script to push the work, and gives up only work that fleet has shown.
-		return !workspace.Cleanup && len(checkouts) > 0, err
+	if err != nil {
+		return false, err
+	}
+	if agreed {
+		// The person gives up only work that fleet has shown, and may count on the cleanup script to push it.
+		now, _ := agent.UnsavedInWorkspace(ctx, opts.name)
+		hasDoubt := slices.ContainsFunc(now, func(c wire.UnsavedCheckout) bool { return c.Error != "" })
+		wasShown := len(now) > 0 && slices.Equal(now, checkouts) && !hasDoubt
+		return wasShown && !workspace.Cleanup, nil
 	}
 	return false, fault.New(fault.Refused, "removal_declined", "workspace %s was not removed", opts.name).
 		WithHint("to run the cleanup script and keep the files: fleet workspace clean %s %s", command.Quote(opts.machine), opts.name)

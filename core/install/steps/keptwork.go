@@ -12,15 +12,20 @@ import (
 // StepKeptWork is the step of an uninstall that saves the unsaved work of removed workspaces. It exists only if there is some.
 const StepKeptWork = "kept-work"
 
-// keptWorkScript moves the directory of workspaces out of the installation in $1, and prints the new paths of the removed
-// workspaces in it. Package agentd/workspace gives them their names.
+// keptWorkScript moves the directory of workspaces out of the installation in $1, and prints the paths of all removed
+// workspaces, including those below a --root. Package agentd/workspace gives them their names.
 const keptWorkScript = `
 case $1 in */fleet-agent/?*) ;; *) exit 0 ;; esac
 to=${1%/fleet-agent/*}/fleet-kept-work-$(date +%Y%m%d-%H%M%S)-$$
 for d in "$1"/workspaces/.*@*; do
   [ ! -e "$d" ] || mv "$1/workspaces" "$to" || exit 1
 done
-for d in "$to"/.*@*; do
+for d in "${to%/*}"/fleet-kept-work-*/.*@*; do
+  [ ! -e "$d" ] || printf '%s\n' "$d"
+done
+for f in "$1"/workspaces/.records/*.kept "$to"/.records/*.kept; do
+  [ -f "$f" ] || continue
+  d=$(sed -n 's|^{"name":"[^"]*","path":"\([^"]*\)/.*|\1|p' "$f")/.$(basename "$f" .kept)
   [ ! -e "$d" ] || printf '%s\n' "$d"
 done`
 
