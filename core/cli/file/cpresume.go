@@ -28,8 +28,11 @@ const (
 type copyMark string
 
 func (m copyMark) write(placement string) error {
-	if m == "" || m.read() == placement {
+	if m == "" {
 		return nil
+	}
+	if m.read() == placement {
+		return os.Chtimes(string(m), time.Time{}, time.Now())
 	}
 	if err := os.MkdirAll(filepath.Dir(string(m)), 0o700); err != nil {
 		return err
@@ -71,7 +74,7 @@ func (m *copyMarks) apply(t *transfer) {
 	if m.dir == "" {
 		return
 	}
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", t.src.location(), t.src.base(), t.dst.location()))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", t.src.location(), t.src.base(), t.dst.location(), strings.HasSuffix(t.dst.path, "/")))
 	t.mark = copyMark(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
 	m.mu.Lock()
 	m.all = append(m.all, t.mark)
@@ -80,9 +83,7 @@ func (m *copyMarks) apply(t *transfer) {
 	t.resumes = placement != ""
 	if placement == wire.TreeNamed && t.dst.placement == "" {
 		t.dst.placement = placement
-		if !t.call.WantsJSON() {
-			t.note("continuing the unfinished copy of " + t.src.word + " as " + t.dst.word)
-		}
+		t.note(fmt.Sprintf("continuing the unfinished copy of %s as %s", t.src.word, t.dst.word))
 	}
 }
 

@@ -216,7 +216,7 @@ func (s *setup) startServices(ctx context.Context) (err error) {
 
 func (s *setup) moveKeys(ctx context.Context) (err error) {
 	usual := filepath.Join(s.call.Getenv("HOME"), "fleet-keys", s.record.KeysName())
-	if !s.found.KeyHasLeft || s.record.KeysDir == "" {
+	if !s.record.HasKeysDir(s.found) {
 		if s.record.KeysDir, err = filepath.Abs(cmp.Or(s.keysDir, usual)); err != nil {
 			return err
 		}
@@ -236,7 +236,7 @@ func (s *setup) logIn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := people.FirstLogin(ctx, s.call, invite, s.keyFile); err != nil {
+	if err := people.FirstLogin(ctx, s.call, invite, s.keyFile, planehost.RenewInvitation); err != nil {
 		return err
 	}
 	s.record.LoggedIn = true

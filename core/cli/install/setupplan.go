@@ -31,7 +31,7 @@ func (s *setup) plan(ctx context.Context, hostName string) (programs string, err
 	}
 	r := s.record
 	agreed := *r
-	if err := r.ChooseURLs(s.url, s.depotURL, hostName, s.found.Ports); err != nil {
+	if err := r.ChooseURLs(cmp.Or(s.url, s.found.URL), s.depotURL, hostName, s.found.Ports); err != nil {
 		return "", fault.Usagef("cannot make a URL from %q", hostName).WithHint("name one with --url")
 	}
 	if *r == agreed {
@@ -65,7 +65,7 @@ func (s *setup) checkNewURL() error {
 	if err := other.ChooseURLs("", "", host, taken); err != nil {
 		return err
 	}
-	if _, err := factory.Of(s.call).Dirs.OpenPlane(s.record.URL); err == nil {
+	if known, err := factory.Of(s.call).Dirs.OpenPlane(s.record.URL); err == nil && !known.HasPin(s.found.Pin) {
 		return fault.New(fault.Refused, wire.CodeConflict, "this computer knows another plane at %s; nothing was changed", s.record.URL).
 			WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto start a new one: %s", s.againWith(other.URL))
 	}
@@ -88,7 +88,9 @@ func (s *setup) showPlan(programs string) {
 	}
 	s.say("  start the plane at %s%s", s.record.URL, reason)
 	s.say("  start the depot at %s, and a nightly backup", s.record.DepotURL)
-	s.say("  move the root key and the recovery key to %s on this computer", cmp.Or(s.keysDir, "~/fleet-keys"))
+	if !s.record.HasKeysDir(s.found) {
+		s.say("  move the root key and the recovery key to %s on this computer", cmp.Or(s.keysDir, "~/fleet-keys"))
+	}
 	if name := s.agent.identity.name; name != "" {
 		s.say("  let the account %s run the agent at all times, as the machine %s", s.host.Facts.User, name)
 	}

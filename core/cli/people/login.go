@@ -33,7 +33,8 @@ type Login struct {
 	Pin        string // replaces the stored root, as --ca-pin does
 	Risks      string // the value of --accept-risk
 	newTeam    string
-	wantsTeam  bool // start a team in the usual directory
+	renew      string // see FirstLogin
+	wantsTeam  bool   // start a team in the usual directory
 	invite     invitation.Invitation
 	key        *keyring.Source
 }
@@ -170,7 +171,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		}
 	case invite.Servers != nil && !cmdflags.GlobalsOf(c).CAPinTyped:
 		if roots, err = operator.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
-			return nil, explainAtSetup(err, invite.Servers)
+			return nil, opts.explainAtSetup(err, invite.Servers)
 		}
 	case pin != "" && (known == nil || cmdflags.GlobalsOf(c).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
 		if roots, err = operator.RootsOfPin(ctx, url, pin); err != nil {
@@ -208,7 +209,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		return nil, factory.Of(c).ExplainLimitedKey(url, fp, err)
 	}
 	if err != nil {
-		return nil, explainAtSetup(err, invite.Servers)
+		return nil, opts.explainAtSetup(err, invite.Servers)
 	}
 	if known != nil && known.Login().Person() != "" && known.Login().Person() != answer.Person {
 		// Warn if the account has changed: anybody can add someone else's public key to their own account.

@@ -1,6 +1,7 @@
 package people
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,9 +28,10 @@ import (
 // offeredTeamDir is the directory in HOME that a login offers for a team.
 const offeredTeamDir = "fleet-team"
 
-// FirstLogin takes all four steps with the invitation of planed setup, and asks nothing. keyFile is the value of --key.
-func FirstLogin(ctx context.Context, c *command.Call, invite invitation.Invitation, keyFile string) error {
-	opts := &Login{KeyFile: keyFile, invite: invite, wantsTeam: true}
+// FirstLogin takes all four steps with the invitation of planed setup, and asks nothing. keyFile is the value of --key,
+// and renew is the command that writes a new invitation on the server.
+func FirstLogin(ctx context.Context, c *command.Call, invite invitation.Invitation, keyFile, renew string) error {
+	opts := &Login{KeyFile: keyFile, invite: invite, wantsTeam: true, renew: renew}
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
 	if err != nil {
 		return err
@@ -51,12 +53,12 @@ func createKey(c *command.Call) (ssh.Signer, func(), error) {
 }
 
 // explainAtSetup says what helps if a server does not take the invitation of planed setup. "invited" can be nil.
-func explainAtSetup(err error, invited *invitation.Servers) error {
+func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error {
 	if invited == nil {
 		return err
 	}
 	f := fault.Of(operator.DepotFault(err))
-	renew := "for a new invitation, run on the server: " + command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation")
+	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renew, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
@@ -77,7 +79,7 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 		return err
 	}
 	if invited != nil {
-		if err := useDepot(ctx, c, p, invited); err != nil {
+		if err := opts.useDepot(ctx, c, p, invited); err != nil {
 			return err
 		}
 	}
@@ -103,12 +105,12 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 	return nil
 }
 
-func useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *invitation.Servers) error {
+func (opts *Login) useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *invitation.Servers) error {
 	earlier, _ := factory.Of(c).Dirs.Depot() // the new choice replaces a damaged one
 	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
 	switch {
 	case err != nil:
-		return fmt.Errorf("you are logged in, but have no depot yet: %w", explainAtSetup(err, invited))
+		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.explainAtSetup(err, invited))
 	case c.WantsJSON():
 	case !chosen:
 		c.Notef("your team keeps its depot; to change that, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))

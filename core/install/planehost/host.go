@@ -43,7 +43,7 @@ func (h Host) asRoot(ctx context.Context, body string, args ...string) (*hostshe
 type State struct {
 	HasPlane bool   // or a depot
 	ID       string // of the setup that has begun there, or ""
-	Pin      string // of the plane
+	Pin, URL string // of the plane
 	// KeyHasLeft is true if a recovery key was written, and is not in the setup's directory.
 	KeyHasLeft bool
 	Planed     string       // the path of a planed that root may run, or ""
@@ -73,6 +73,7 @@ done
 [ ! -e "$work/id" ] || echo "id $(cat "$work/id")"
 if [ -e "$plane/plane.json" ] || systemctl -q is-active planed depotd; then
   echo "plane $(grep -so 'sha256:[0-9a-f]*' "$plane/plane.json")"
+  echo "url $(grep -so 'https://[^"]*' "$plane/plane.json" | head -n 1)"
 fi
 [ ! -e /etc/fleet-backup/recipient.json ] || [ -e "$work/` + recoveryKey + `" ] || echo key-has-left
 cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0:]* 0A .*/port \1/p'
@@ -105,6 +106,8 @@ func parseState(text string) (State, error) {
 		case "plane":
 			s.HasPlane = true
 			s.Pin = value
+		case "url":
+			s.URL, _ = wire.PlaneURL(value) // a depot alone has none
 		case "key-has-left":
 			s.KeyHasLeft = true
 		case "firewall":

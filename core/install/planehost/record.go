@@ -31,16 +31,17 @@ type Record struct {
 
 // OpenRecord returns the record of the host's plane, or a new one if the host has no plane. It refuses the plane of somebody else.
 func OpenRecord(stateDir string, s State) (*Record, error) {
-	if !s.HasPlane {
-		return &Record{ID: rand.Text()}, nil
-	}
 	r := new(Record)
 	if wire.CheckName(s.ID) == nil {
 		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, s.ID+".json"), r); err != nil {
 			return nil, err
 		}
 	}
-	if !r.owns(s) {
+	hasJustBegun := r.ID != "" && r.Pin == ""
+	if !s.HasPlane && !hasJustBegun {
+		return &Record{ID: rand.Text()}, nil
+	}
+	if s.HasPlane && !r.owns(s) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the host has a plane or a depot that this computer has not set up; nothing was changed").
 			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nfor a further computer of yours, see: fleet help team add-key")
 	}
@@ -69,6 +70,12 @@ func (r *Record) Save(stateDir string) error {
 		return err
 	}
 	return cmp.Or(durable.SyncDir(stateDir), durable.WriteFile(filepath.Join(stateDir, recordsDir, r.ID+".json"), text, 0o600))
+}
+
+// HasKeysDir reports whether a key has moved to KeysDir, so that the other one must follow it there.
+func (r *Record) HasKeysDir(s State) bool {
+	_, err := os.Stat(filepath.Join(r.KeysDir, rootKey))
+	return r.KeysDir != "" && (s.KeyHasLeft || err == nil)
 }
 
 // KeysName returns a name for the directory of the plane's keys. A later plane on the same host gets another one.

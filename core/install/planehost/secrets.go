@@ -26,6 +26,9 @@ const (
 	maxSecret   = 64 << 10 // bytes
 )
 
+// RenewInvitation is the command that replaces an invitation which has expired in the middle of the first login.
+const RenewInvitation = "sudo planed setup --new-invitation --invite-out " + workDir + "/" + inviteFile
+
 // offerScript gives the files from $2 on to the account $1, and prints those that exist. It follows no link of the plane's account.
 const offerScript = `enter
 account=$1; shift
