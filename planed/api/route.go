@@ -3,6 +3,8 @@ package api
 import (
 	"net/http"
 
+	"github.com/klauspost/compress/gzhttp"
+
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -140,6 +142,9 @@ var Routes = []Route{
 	{"DELETE", wire.PathTokens + "/{name}", Person, nil, smallBody, (*API).deleteToken},
 }
 
+// listCompression is a level of gzip. The rows of a list are so alike that a fast level suffices.
+const listCompression = 2
+
 // Handler serves all routes and the web pages.
 func (a *API) Handler() http.Handler { return a.handler(func(*Route) bool { return true }, a.Pages) }
 
@@ -150,6 +155,7 @@ func (a *API) MachineHandler() http.Handler {
 
 func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) http.Handler {
 	mux := http.NewServeMux()
+	compress, _ := gzhttp.NewWrapper(gzhttp.CompressionLevel(listCompression), gzhttp.EnableZstd(false)) // the options are valid
 	var check http.Handler
 	for i := range Routes {
 		rt := &Routes[i]
@@ -157,6 +163,9 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 			continue
 		}
 		h := a.serve(rt)
+		if wire.IsList(rt.Method, rt.Path) {
+			h = compress(h)
+		}
 		mux.Handle(rt.Method+" "+rt.Path, h)
 		if rt.Path == wire.PathCheck {
 			check = h

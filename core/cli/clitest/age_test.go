@@ -188,13 +188,13 @@ type agedResult struct {
 	took, cpu time.Duration
 }
 
-// fleet runs a command without a mux. The job runs fleet run, each time in an empty home, and the member runs all others.
+// fleet runs a command without a mux. The job publishes till, each time in an empty home, and the member runs all others.
 func (a *agedTeam) fleet(line string) agedResult {
 	a.Helper()
 	cmd := exec.Command(bin("fleet-host"), strings.Fields("--no-mux "+line)...)
 	cmd.Dir = a.dir
 	cmd.Env = []string{"PATH=" + binaries, "HOME=" + a.dir + "/home"}
-	if strings.HasPrefix(line, "run ") {
+	if strings.Contains(line, "--release till=") {
 		cmd.Env = append(cmd.Env, "HOME="+a.TempDir(), "FLEET_SIGN_KEY=ci.key", "FLEET_INVITE_FILE=ci.invite")
 	}
 	var notes bytes.Buffer

@@ -220,6 +220,10 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	}
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Accept-Encoding", "identity")
+	isList := wire.IsList(method, req.URL.Path)
+	if isList {
+		req.Header.Set("Accept-Encoding", "gzip")
+	}
 	if in != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
@@ -236,6 +240,10 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	if err != nil {
 		return nil, c.unreachable(err)
 	}
+	if isList && resp.Header.Get("Content-Encoding") == "gzip" {
+		resp.Header.Del("Content-Encoding")
+		resp.Body = &gzipBody{ReadCloser: resp.Body}
+	}
 	if err := c.accept(resp); err != nil {
 		resp.Body.Close()
 		return nil, err
@@ -250,7 +258,7 @@ func (c *Client) accept(resp *http.Response) error {
 	}
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
 		return fault.New(fault.Unreachable, "not_a_plane", "the server at %s compressed its response (%.20s) although fleet does not accept that", c.url, e).
-			WithHint("a plane never compresses its responses, so check for a proxy between this computer and the plane")
+			WithHint("a plane compresses only lists, with gzip, so check for a proxy between this computer and the plane")
 	}
 	if resp.StatusCode == http.StatusOK {
 		if token, ends := endingToken(resp.Header); ends && c.auto && c.tokenEnds != nil {

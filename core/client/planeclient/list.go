@@ -95,6 +95,19 @@ type machinePage struct {
 // eachPage fetches the next page while each() handles the current one. Time spent in each(), for example while it
 // writes to a pager, does not count toward the time limit for the requests.
 func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
+	if f.Match == "" && wire.CheckName(f.Names) == nil { // the plane can look up a single name or ID
+		one := f
+		one.Match = f.Names
+		query, _ := machineQueries(one)
+		page := c.fetchPage(ctx, one, query, listFor, nil)
+		if page.err != nil {
+			return page.err
+		}
+		if page.More == 0 {
+			page.Similar = nil
+			return each(page)
+		}
+	}
 	var ahead sync.WaitGroup
 	defer ahead.Wait()
 	ctx, cancel := context.WithCancel(ctx)

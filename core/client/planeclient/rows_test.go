@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestCompressedResponsesAreRefused(t *testing.T) {
+func TestOnlyListsMayBeCompressed(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, r *http.Request) {
 		if got := r.Header.Get("Accept-Encoding"); got != "identity" {
 			t.Errorf("the request accepts the encoding %q", got)
@@ -26,9 +26,24 @@ func TestCompressedResponsesAreRefused(t *testing.T) {
 		fmt.Fprintf(z, `{"schema":%q,"machines":[]}`, wire.SchemaMachines)
 		z.Close()
 	})
-	_, err := c.Machines(t.Context(), wire.MachineFilter{})
+	_, err := c.Whoami(t.Context())
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "compressed") {
 		t.Error(err)
+	}
+}
+
+func TestLimitsCountTheUnpackedList(t *testing.T) {
+	for size, want := range map[int]string{10: "", 2 * maxRow: wire.CodeTooLarge} {
+		c := client(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set("Content-Encoding", "gzip")
+			z := gzip.NewWriter(w)
+			fmt.Fprintf(z, `{"schema":%q,"padding":%q,"machines":[]}`, wire.SchemaMachines, strings.Repeat("a", size))
+			z.Close()
+		})
+		if _, err := c.Machines(t.Context(), wire.MachineFilter{}); fault.CodeOf(err) != want {
+			t.Errorf("%d bytes: %v", size, err)
+		}
 	}
 }
 

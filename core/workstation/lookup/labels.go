@@ -57,7 +57,34 @@ func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.C
 	if err != nil {
 		return nil, nil, fault.Usagef("%w", err)
 	}
+	if f == (wire.MachineFilter{Selector: f.Selector}) {
+		list, leftOut, err = comparePlaces(ctx, client, f, selector, signed)
+		if err != nil || hasAllSigned(ctx, client, list, selector, signed) {
+			return list, leftOut, err
+		}
+	}
 	f.Selector = "" // the plane could also hide a machine behind a false label
+	return comparePlaces(ctx, client, f, selector, signed)
+}
+
+// hasAllSigned reports whether a list has every machine of the plane whose signed labels match.
+func hasAllSigned(ctx context.Context, client *planeclient.Client, list []wire.MachinePlace, selector wire.LabelSelector, signed map[string]map[string]string) bool {
+	listed := make(map[string]bool, len(list))
+	for _, m := range list {
+		listed[m.ID] = true
+	}
+	var missing []string
+	for id, labels := range signed {
+		if !listed[id] && selector.Match(labels) {
+			missing = append(missing, id)
+		}
+	}
+	existing, err := client.Resolve(ctx, missing)
+	return err == nil && len(existing) == 0
+}
+
+// comparePlaces is CheckedPlaces for the machines that the plane lists for f.
+func comparePlaces(ctx context.Context, client *planeclient.Client, f wire.MachineFilter, selector wire.LabelSelector, signed map[string]map[string]string) (list []wire.MachinePlace, leftOut map[string]error, err error) {
 	leftOut = map[string]error{}
 	_, err = client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		own := signed[m.ID]
