@@ -94,6 +94,17 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	w.nothing(h, "root", "find /var/lib/fleet* /home -name root.key -o -name fleet-recovery.key -o -name fleet.invite; grep -rlE 'PRIVATE KEY|SECRET-KEY' /var/log/sudo-io")
 
 	t.Run("a repeated copy", func(t *testing.T) { w.as(t).checkRepeatedCopy(h) })
+
+	// The host loses its server and its agent, and the person starts anew.
+	w.sh(h, "mo", "~/.local/share/fleet-agent/*/current/agentd uninstall")
+	w.sh(h, "root", "systemctl stop planed depotd; rm -rf /var/log/fleet /var/lib/fleet* /var/lib/private/* /etc/fleet*")
+	_, giveUp, _ := strings.Cut(w.fails(9, "an earlier plane", setup("--url", url+":9443")...).err, "first run: fleet ")
+	forget, move, _ := strings.Cut(giveUp, " && ")
+	w.shows("", strings.Fields(forget)...)
+	w.sys("sh", "-c", move)
+	w.shows("your team is in", setup("--url", url+":9443")...)
+	w.shows("mo", "exec", "box", "--", "id", "-un")
+	w.shows("mo", "run", "box", "--", "id", "-un")
 }
 
 // checkRepeatedCopy repeats a copy that has failed, in each direction.

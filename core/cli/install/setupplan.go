@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -39,7 +38,7 @@ func (s *setup) plan(ctx context.Context, hostName string) (programs string, err
 		return programs, nil
 	}
 	if r.URL != agreed.URL {
-		if err := s.checkNewURL(); err != nil {
+		if err := cmp.Or(s.checkFormerTeam(), s.checkPort()); err != nil {
 			return "", err
 		}
 	}
@@ -55,19 +54,29 @@ func (s *setup) againWith(url string) string {
 	return s.call.Again(command.TypedFlag{Name: "url", Value: url, Valued: true})
 }
 
-// checkNewURL refuses a port that is taken, and the URL of a plane that this computer knows. Both errors propose another port.
-func (s *setup) checkNewURL() error {
-	host, port := planehost.SplitURL(s.record.URL)
-	_, depotPort := planehost.SplitURL(s.record.DepotURL)
-	taken := maps.Clone(s.found.Ports)
-	taken[port] = true
-	var other planehost.Record
-	if err := other.ChooseURLs("", "", host, taken); err != nil {
+// checkFormerTeam refuses a URL at which this computer has the team of an earlier plane, as after a reinstall of the host.
+func (s *setup) checkFormerTeam() error {
+	url := s.record.URL
+	known, err := factory.Of(s.call).Dirs.OpenPlane(url)
+	if err != nil || known.HasPin(s.found.Pin) { // the login reports a damaged plane
+		return nil
+	}
+	team, err := known.Membership().Choice()
+	if err != nil || team.Dir == "" {
 		return err
 	}
-	if known, err := factory.Of(s.call).Dirs.OpenPlane(s.record.URL); err == nil && !known.HasPin(s.found.Pin) {
-		return fault.New(fault.Refused, wire.CodeConflict, "this computer knows another plane at %s; nothing was changed", s.record.URL).
-			WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto start a new one: %s", s.againWith(other.URL))
+	return fault.New(fault.Refused, wire.CodeConflict, "this computer has the team of an earlier plane at %s; nothing was changed", url).
+		WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto give it up with its machines, first run: %s && %s",
+			command.Quote("fleet", "team", "forget", "--plane", url), command.Quote("mv", team.Dir, team.Dir+time.Now().Format("-20060102-150405")))
+}
+
+// checkPort refuses a port that is taken, and proposes another.
+func (s *setup) checkPort() error {
+	host, port := planehost.SplitURL(s.record.URL)
+	_, depotPort := planehost.SplitURL(s.record.DepotURL)
+	var other planehost.Record
+	if err := other.ChooseURLs("", "", host, s.found.Ports); err != nil {
+		return err
 	}
 	mayBeOurs := s.found.HasPlane || port == depotPort // a port of both servers belongs to nginx
 	if s.found.Ports[port] && !mayBeOurs {
