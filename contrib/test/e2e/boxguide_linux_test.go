@@ -42,7 +42,7 @@ mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
 	onLaptop(`fleet exec box -w fix -- tool forgotten 2>&1 | tail -n 1 | sh | grep -x fix`)
 
 	r.types("box", "Copy a tool's credentials")
-	r.answer("SESSION", strings.TrimSpace(r.types("box", "Start a long job")))
+	r.types("box", "Start a long job")
 	onLaptop("fleet mux stop") // the laptop is closed
 	for _, heading := range []string{"Attach again", "Forward its port"} {
 		onLaptop("exec >>seen 2>&1 </dev/null\n" + r.script("box", heading) + " &")
