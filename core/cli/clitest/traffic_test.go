@@ -1,10 +1,13 @@
 package clitest
 
 import (
+	"flag"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/tier"
 )
+
+var trafficMachines = flag.Int("traffic-machines", 5000, "how many machines BenchmarkTraffic has")
 
 // forOneMachine has commands that concern only kiosk-1.
 var forOneMachine = []string{
@@ -25,7 +28,7 @@ func newCountedTeam(t testing.TB, machines int) *agedTeam {
 
 // BenchmarkTraffic counts what the plane and the depot send to a command, with TLS.
 func BenchmarkTraffic(b *testing.B) {
-	team := newCountedTeam(b, 5000)
+	team := newCountedTeam(b, *trafficMachines)
 	for _, line := range append([]string{"overview", "ls"}, forOneMachine...) {
 		b.Logf("%-50s %6d kB", line, team.fleet(line).DownBytes/1000)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,7 +39,7 @@ func (s *setup) plan(ctx context.Context, hostName string) (programs string, err
 		return programs, nil
 	}
 	if r.URL != agreed.URL {
-		if err := cmp.Or(s.checkFormerTeam(), s.checkPort()); err != nil {
+		if err := cmp.Or(s.checkFormerPlane(), s.checkPort()); err != nil {
 			return "", err
 		}
 	}
@@ -54,20 +55,24 @@ func (s *setup) againWith(url string) string {
 	return s.call.Again(command.TypedFlag{Name: "url", Value: url, Valued: true})
 }
 
-// checkFormerTeam refuses a URL at which this computer has the team of an earlier plane, as after a reinstall of the host.
-func (s *setup) checkFormerTeam() error {
+// checkFormerPlane refuses a URL at which this computer knows an earlier plane, as after a reinstall of the host.
+func (s *setup) checkFormerPlane() error {
 	url := s.record.URL
 	known, err := factory.Of(s.call).Dirs.OpenPlane(url)
 	if err != nil || known.HasPin(s.found.Pin) { // the login reports a damaged plane
 		return nil
 	}
 	team, err := known.Membership().Choice()
-	if err != nil || team.Dir == "" {
+	if err != nil {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this computer has the team of an earlier plane at %s; nothing was changed", url).
-		WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto give it up with its machines, first run: %s && %s",
-			command.Quote("fleet", "team", "forget", "--plane", url), command.Quote("mv", team.Dir, team.Dir+time.Now().Format("-20060102-150405")))
+	aside := filepath.Join(s.stateDir, time.Now().Format("former-plane-20060102-150405"))
+	giveUp := command.Quote("mv", known.Dir(), aside)
+	if team.Dir != "" {
+		giveUp = command.Quote("fleet", "team", "forget", "--plane", url) + " && " + giveUp + " && " + command.Quote("mv", team.Dir, aside+"-team")
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "this computer knows an earlier plane at %s; nothing was changed", url).
+		WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto give it up with its machines, first run: %s", giveUp)
 }
 
 // checkPort refuses a port that is taken, and proposes another.

@@ -161,6 +161,9 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 	}
 }
 
+// Dir returns the directory with this computer's state for the plane.
+func (p *Plane) Dir() string { return p.dir }
+
 // file returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
 func (p *Plane) file(names ...string) string {
 	if p.noState != nil {
