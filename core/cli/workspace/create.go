@@ -68,8 +68,8 @@ git and all tools for the scripts must be installed on the machine.`,
 			command.Strings(&opts.repos, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
 			command.String(&opts.branch, "branch", "", "`BRANCH` for repositories without #BRANCH"),
 			command.String(&opts.base, "base", "", "start a new branch at `REF`, which must exist (default: the default branch)").SetAnywhere(&opts.baseSet),
-			opts.prepare.flag("prepare", "script `FILE` to run before each command, or - for standard input"),
-			opts.cleanup.flag("cleanup", "script `FILE` to run when the workspace is removed"),
+			opts.prepare.flag("prepare", "local script `FILE` to run before each command, or - for standard input"),
+			opts.cleanup.flag("cleanup", "local script `FILE` to run when the workspace is removed"),
 			command.Strings(&opts.binds, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
 			opts.root.flag("root", "create the workspace in `DIR` on the machine"),
 			opts.shell.flag("shell", "run the scripts with the shell at `PATH`, instead of their #! line or the account's shell"),
@@ -203,7 +203,8 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 	if name != "-" || flag != "prepare" {
 		f, err := textfile.Open(name)
 		if err != nil {
-			return "", fmt.Errorf("cannot read the %s script: %w", flag, err)
+			return "", fault.Of(fmt.Errorf("cannot read the %s script: %w", flag, err)).
+				WithHint("--%s takes a file of this computer, which can call a script of the repository", flag)
 		}
 		defer f.Close()
 		r = f
