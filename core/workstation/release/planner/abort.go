@@ -24,8 +24,8 @@ func abortedBy(r *history.Release, rollback *history.Revision) *history.Revision
 	return nil
 }
 
-// IsRolledBack reports whether a version is aborted, and its rollback is good or has needed no order.
-func IsRolledBack(r *history.Release, bad *history.Revision) bool {
+// isRolledBack reports whether a version is aborted, and its rollback is good or has needed no order.
+func isRolledBack(r *history.Release, bad *history.Revision) bool {
 	switch {
 	case !bad.IsAborted():
 		return false
@@ -38,15 +38,15 @@ func IsRolledBack(r *history.Release, bad *history.Revision) bool {
 	return len(ToRollBack(r, Rollback{From: bad, For: ringOf(r, bad), Typed: withFrozen})) == 0
 }
 
-// CoversRing reports whether a rollback selects all machines of the version that it leaves.
-func CoversRing(r *history.Release, rollback Rollback) bool {
+// coversRing reports whether a rollback selects all machines of the version that it leaves.
+func coversRing(r *history.Release, rollback Rollback) bool {
 	ring := history.Filter(r.MachinesOf(ringOf(r, rollback.From)), rollback.From.Selects)
 	selected, _ := rollback.For.Choose(ring) // ChooseRollback has parsed it
 	return len(selected) == len(ring)
 }
 
-// CanAbort reports whether a rollback can spare the machines that have not begun the bad version.
-func CanAbort(r *history.Release, rollback Rollback) bool {
+// canAbort reports whether a rollback can spare the machines that have not begun the bad version.
+func canAbort(r *history.Release, rollback Rollback) bool {
 	bad := rollback.From
 	mayHaveBeenGood := bad.Proved || bad.Batch == nil
 	switch {
@@ -60,11 +60,11 @@ func CanAbort(r *history.Release, rollback Rollback) bool {
 		return true
 	}
 	// If the version goes on for other machines, it can still become good, and the selected machines need a later number.
-	return CoversRing(r, rollback)
+	return coversRing(r, rollback)
 }
 
-// LeavesGoodVersion reports whether --to names another version than a machine would have without the bad version.
-func LeavesGoodVersion(r *history.Release, rollback Rollback) bool {
+// leavesGoodVersion reports whether --to names another version than a machine would have without the bad version.
+func leavesGoodVersion(r *history.Release, rollback Rollback) bool {
 	others := candidatesWithout(r, rollback.From)
 	return rollback.Exact && slices.ContainsFunc(r.MachinesOf(rollback.For), func(m *history.Machine) bool {
 		target := others.Assign(m).Target
@@ -121,8 +121,8 @@ func ToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
 	})
 }
 
-// DoubtSecondRollback returns a doubt if machines have just returned to the good version that they would now leave.
-func DoubtSecondRollback(r *history.Release, rollback Rollback) string {
+// doubtSecondRollback returns a doubt if machines have just returned to the good version that they would now leave.
+func doubtSecondRollback(r *history.Release, rollback Rollback) string {
 	if !history.IsGood(rollback.From) {
 		return ""
 	}

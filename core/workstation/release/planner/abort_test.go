@@ -72,7 +72,7 @@ func TestWhenRollbackSparesMachines(t *testing.T) { // R53
 		if c.forgotten {
 			r.Latest().Batch = nil
 		}
-		if got := CanAbort(r, Rollback{From: r.Latest(), For: history.Selection{Selector: c.selector}}); got != c.want {
+		if got := canAbort(r, Rollback{From: r.Latest(), For: history.Selection{Selector: c.selector}}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
@@ -96,8 +96,8 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 		if err != nil {
 			t.Fatalf("%+v: %v", c, err)
 		}
-		if got := historytest.NamesOf(r.MachinesOf(rollback.For)); got != c.want || rollback.To.Version != "v1" || DoubtSecondRollback(r, rollback) == "" {
-			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, DoubtSecondRollback(r, rollback))
+		if got := historytest.NamesOf(r.MachinesOf(rollback.For)); got != c.want || rollback.To.Version != "v1" || doubtSecondRollback(r, rollback) == "" {
+			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, doubtSecondRollback(r, rollback))
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestRollbackOfPilotsAndTheirPromotionIsNoAbort(t *testing.T) { // R53
 	for _, pilots := range []string{"ring=beta", "role=kiosk,site=north"} {
 		r := historytest.WithRings("v1 good role=kiosk", "v2 good "+pilots, "v2 failed role=kiosk promotion")
 		rollback, err := ChooseRollback(r, &history.Selection{})
-		if err != nil || CanAbort(r, rollback) {
+		if err != nil || canAbort(r, rollback) {
 			t.Errorf("%s would keep v2: %v", pilots, err)
 		}
 	}

@@ -87,7 +87,7 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 		machines, err = rollback.For.Choose(r.Machines)
 	}
 	if err == nil {
-		rollback.To, err = VersionBefore(r, rollback.From, machines)
+		rollback.To, err = versionBefore(r, rollback.From, machines)
 	}
 	if err == nil && !hasRing {
 		rollback.For = rollback.To.Selection()
@@ -135,7 +135,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).Latest != nil })
 	var parts []history.Selection
 	blamesTarget := blamesTarget(r, machines)
-	rolledBack := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return !IsRolledBack(r, v) })
+	rolledBack := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return !isRolledBack(r, v) })
 	for _, m := range machines {
 		leaves := all.Assign(m).Latest
 		repeatsBack := hasLostBack(r, m, all.Assign(m).Target)
@@ -187,8 +187,8 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 	return from, history.AnyOf(parts), nil
 }
 
-// VersionBefore returns the good version to which these machines return from a version. Without machines, any good version fits.
-func VersionBefore(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
+// versionBefore returns the good version to which these machines return from a version. Without machines, any good version fits.
+func versionBefore(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
 	inForce := from.State == history.Good && r.CheckNotHeld(from) == nil
 	if inForce && from.TakesBack != 0 {
 		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, from.Version).

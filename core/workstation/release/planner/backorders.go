@@ -21,9 +21,9 @@ const (
 // Method chooses how to carry out the rollback.
 func (rollback Rollback) Method(r *history.Release) Method {
 	switch {
-	case !CanAbort(r, rollback):
+	case !canAbort(r, rollback):
 		return Returns
-	case LeavesGoodVersion(r, rollback):
+	case leavesGoodVersion(r, rollback):
 		return AbortsAndReturns
 	}
 	return Aborts
@@ -35,18 +35,18 @@ func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bo
 	if rollback.From.State == history.Failed {
 		verdict.State = history.Failed
 	}
-	return verdict, rollback.From.HasEnded() || CoversRing(r, rollback)
+	return verdict, rollback.From.HasEnded() || coversRing(r, rollback)
 }
 
 // LimitedTo returns the rollback of an abort, for a result of ToRollBack that is not empty.
 func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machine) Rollback {
-	if CoversRing(r, rollback) {
+	if coversRing(r, rollback) {
 		rollback.aborts = rollback.From.Number
 	}
 	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.For = rollback.For.LimitedTo(machines)
-		if own, err := VersionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // the spared machines may have an earlier version
+		if own, err := versionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // the spared machines may have an earlier version
 			rollback.To = own
 		}
 	}
@@ -74,7 +74,7 @@ func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Deli
 		v.Aborts = cmp.Or(rollback.aborts, from.Aborts)
 	}
 	v.TakesBack = max(from.TakesBack, previous.TakesBack)
-	if from.HidesEarlier() && IsLeftBy(r, rollback) {
+	if from.HidesEarlier() && isLeftBy(r, rollback) {
 		v.TakesBack = from.Mark().Number
 	}
 	d := NewDelivery(v, history.Filter(r.Machines, r.WithinReach(v, v.Selects)))
@@ -85,7 +85,7 @@ func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Deli
 
 // AddAbort adds the machines of an abort that get no order.
 func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
-	if IsRolledBack(r, rollback.From) {
+	if isRolledBack(r, rollback.From) {
 		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
 	}
 	for _, m := range p.Unlisted(r.MachinesOf(rollback.For)) {
@@ -102,7 +102,7 @@ func (rollback Rollback) Doubt(r *history.Release, p *Preview) string {
 	if rollback.Exact {
 		return ""
 	}
-	return cmp.Or(DoubtSecondRollback(r, rollback), DoubtFrozenRollback(r, p))
+	return cmp.Or(doubtSecondRollback(r, rollback), doubtFrozenRollback(r, p))
 }
 
 // PendingRollback returns new orders for the selected machines that have yet to begin a good rollback, so that repeating the

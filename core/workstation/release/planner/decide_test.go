@@ -147,3 +147,44 @@ func TestSyncUndoesNoDecision(t *testing.T) { // R53
 		"a rollback of two rings":                   {"publish v2; install; back a b --window=sun; install a; back b c --window=any", "error usage"},
 	}.check(t, "publish v1 --each=site=x:x1,site=y:y1; install; ")
 }
+
+func TestRepairAndItsRemedy(t *testing.T) { // R53
+	stories{
+		"--again with a new machine":                  {"label d site=y; label a site=y; again site=y", "d v1; a v1"},
+		"with one that has left":                      {"label a role-; again site=x", "error not_found"},
+		"with a frozen machine and a lost version":    {"publish v2 a; install; set 2 lost; label a fleet.freeze=all; again a --each=a:1", ""},
+		"an old agent waits for its window":           {"label a fleet.window=sun; publish v2; install b; old-agent; again a", "a loses v2 (asked); a v2 sun"},
+		"a damaged update":                            {"publish v2; install b; set 2 damaged; sync", "error damaged"},
+		"a first version on trial":                    {"label d role-; publish v2 d; sync", ""},
+		"a repair is on its way":                      {"crash a; again a; ls", ""},
+		"a frozen former pilot":                       {"publish v2 site=x; install; set 2 undecided; label a site=y fleet.freeze=all; ls a", "frozen, target v1, -"},
+		"a former pilot beside a failure":             {"publish v2 site=x; install; label a site=y; publish v3 b; fail; ls", "a: back; b: back; back [till a]"},
+		"a failure in an old team":                    {"publish v2 a; fail; publish v3 b; old-team; ls", "a: back; back [till]"},
+		"a failure on top of a lost version":          {"publish v2 a; install; set 2 lost; publish v3 a; fail; ls", "a: back; back [till a]"},
+		"a rollback is on its way":                    {"publish v2 a; install; set 2 failed; back; ls a", "behind, target v1, v1 waiting"},
+		"a missing version":                           {"publish v2 a; install; set 2 missing; ls a", "ahead, target v1, should have v1"},
+		"an old held trial":                           {"publish v2; set 2 held; publish v3; ls", ""},
+		"the latest version is held":                  {"publish v2 site=x; install a; cancelled; label a role- site-; label b site-; label c site-; set 2 held; ls", "a: outdated; release_held"},
+		"a forgotten trial that machines have":        {"publish v2; install; set 2 unproven; set 2 forgotten; ls", ""},
+		"a damaged publication":                       {"publish v2 --cut; set 2 damaged; ls", "damaged"},
+		"a deferred machine has the trial":            {"label a fleet.freeze=all; publish v2; label a fleet.freeze-; sync; install; set 2 unproven; sync", ""},
+		"a set-up passes a freeze":                    {"label d fleet.freeze=all; sync", "no label delays the first set-up of d; d v1"},
+		"a replacement does not":                      {"label d fleet.freeze=all fleet.frozen.till=v1; sync", "d v1"},
+		"nor does a window delay a set-up's rollback": {"label a fleet.window=sun; label d fleet.window=sun; publish v2 d; cancelled; set 2 good; back", "no label delays the first set-up of d; d v1"},
+	}.check(t, "publish v1; install; ")
+}
+
+func TestRollbackWithNewcomers(t *testing.T) { // R53
+	stories{
+		"one has no good version":                  {"label d role-; publish v3 a d; fail d; back a d", "aborts v3; d v2"},
+		"--to keeps its version for the rest":      {"publish v3; fail a; back role=kiosk --to=v2; ls a", "behind, target v2, v2 waiting"},
+		"a failed rollback leaves the version":     {"publish v3; fail a; back; fail a; back b", "aborts v3"},
+		"a failed promotion is no part of a ring":  {"publish v3 a; install; promote v3 b; fail; promote v3 c; install; back", "a v2; c v2"},
+		"a sick machine is behind":                 {"publish v3 a b; install b; crash a; publish v4 c; install c; back", "c v2"},
+		"a retry of the promotion":                 {"publish v3 a; install; promote v3 b; fail; promote v3 c; retry 4 b", "b v3"},
+		"a promotion that is done":                 {"publish v3 a; install; promote v3 b; install; promote v3 b", ""},
+		"a promotion for machines that have it":    {"label a site=y; publish v3 site=y; install; label a site=z; promote v3 site=z", ""},
+		"or that have left all rings":              {"label a site=y role-; publish v3 site=y; install; label a site=z; promote v3 site=z", ""},
+		"a rotation does not bring a version back": {"publish v3 --each=site=x:1; install; back a; again b --each=b:2; publish v3 --as=job", "error version_taken_back"},
+	}.check(t, "publish v1; install; publish v2; install; ")
+}

@@ -59,9 +59,9 @@ func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch
 	return d
 }
 
-// NewNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
+// newNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
 // only if the mark removes the release, or if the plane has lied about the machine's version.
-func NewNotice(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
+func newNotice(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
 	v := &history.Revision{Signer: author, Content: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.Header = history.Header{Release: mark.Name, Number: mark.Number}
 	v.Version = mark.Version

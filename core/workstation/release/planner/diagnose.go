@@ -83,7 +83,7 @@ func obstacle(r *history.Release, sets Sets, m MachineState) error {
 	if m.Report.Admission != nil {
 		return fault.New(fault.Refused, CodeUnjoined, "%s has not joined yet", m.DisplayName())
 	}
-	entry, err := EntryOf(r, sets, m.Target, m.Machine)
+	entry, err := entryOf(r, sets, m.Target, m.Machine)
 	if err == nil && entry.Archive == nil {
 		return fault.New(fault.NotFound, orderspec.CodeNoEntry, "%s has no files of --each for %s", r.Name, m.DisplayName())
 	}

@@ -45,7 +45,7 @@ func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next Name
 // Replaces is Compare for --again --each. It reports whether the machine gets other content. The entry of a label does not
 // replace a machine's own entry.
 func (c *EntryChanges) Replaces(r *history.Release, sets Sets, m MachineState, next NamedEntry) bool {
-	present, _ := EntryOf(r, sets, m.Target, m.Machine) // an entry that cannot be read counts as changed
+	present, _ := entryOf(r, sets, m.Target, m.Machine) // an entry that cannot be read counts as changed
 	if present.Name == m.Name && next.Name != m.Name {
 		return false
 	}

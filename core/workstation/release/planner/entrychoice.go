@@ -171,7 +171,7 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 
 // CheckEntryNumber returns an error if a machine, which can be nil, would refuse the result of FindEntry.
 func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) error {
-	if m == nil || number >= EntryOn(r, m) {
+	if m == nil || number >= entryOn(r, m) {
 		return nil
 	}
 	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
@@ -193,12 +193,12 @@ type NamedEntry struct {
 	Source  *history.Revision
 }
 
-// EntryOf returns the entry that a machine gets with a version.
-func EntryOf(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (NamedEntry, error) {
+// entryOf returns the entry that a machine gets with a version.
+func entryOf(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (NamedEntry, error) {
 	return readEntry(r, sets, v, m.Name, m)
 }
 
-// EntryNamed is EntryOf for the name of a label, or of a present or future machine.
+// EntryNamed is entryOf for the name of a label, or of a present or future machine.
 func EntryNamed(r *history.Release, sets Sets, v *history.Revision, name string) (NamedEntry, error) {
 	return readEntry(r, sets, v, name, r.MachineNamed(name))
 }

@@ -49,7 +49,7 @@ func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
 func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) error {
 	v := d.Version
 	if len(d.Machines) == 0 && len(frozen) > 0 && v.HasBatch() {
-		return ErrAllFrozen(v, frozen)
+		return errAllFrozen(v, frozen)
 	}
 	if d.ChangesVersion() {
 		v.Replaces = r.ReplacedOn(d.Machines)
@@ -136,8 +136,8 @@ func FrozenEffect(m *history.Machine, release string) Effect {
 	return Effect{Action: Skipped, Reason: "frozen at " + version}
 }
 
-// ErrAllFrozen returns the error for a version that no machine could prove.
-func ErrAllFrozen(v *history.Revision, machines []*history.Machine) error {
+// errAllFrozen returns the error for a version that no machine could prove.
+func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 	return fault.New(fault.Refused, "frozen", "%s is not published, because all its machines are frozen: %s", v.Mark(), view.Names(history.NamesOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, name the machines"),
@@ -169,8 +169,8 @@ func (s MachineState) ShownState() string {
 	return s.WhileFrozen(s.Has)
 }
 
-// IsLeftBy is false if all machines of a rollback are frozen at other versions, so that the rollback says nothing about rollback.from.
-func IsLeftBy(r *history.Release, rollback Rollback) bool {
+// isLeftBy is false if all machines of a rollback are frozen at other versions, so that the rollback says nothing about rollback.from.
+func isLeftBy(r *history.Release, rollback Rollback) bool {
 	machines := r.MachinesOf(rollback.For)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {
 		return r.IsFrozen(m) && m.Installed(r.Name).Number != rollback.From.Mark().Number
@@ -178,8 +178,8 @@ func IsLeftBy(r *history.Release, rollback Rollback) bool {
 	return len(skipped) == 0 || len(skipped) < len(machines)
 }
 
-// DoubtFrozenRollback returns a doubt if a rollback may give a frozen machine a version that it has skipped.
-func DoubtFrozenRollback(r *history.Release, plan *Preview) string {
+// doubtFrozenRollback returns a doubt if a rollback may give a frozen machine a version that it has skipped.
+func doubtFrozenRollback(r *history.Release, plan *Preview) string {
 	frozen := map[string]bool{}
 	for _, m := range r.Machines {
 		frozen[m.ID] = r.IsFrozen(m)

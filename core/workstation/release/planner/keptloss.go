@@ -51,9 +51,9 @@ func CheckNotAllLost(r *history.Release) error {
 		)
 }
 
-// EntryOn returns the highest number that a machine's entry can have. An old agent does not report that number, so fleet
+// entryOn returns the highest number that a machine's entry can have. An old agent does not report that number, so fleet
 // assumes that a lost version brought a new entry.
-func EntryOn(r *history.Release, m *history.Machine) int64 {
+func entryOn(r *history.Release, m *history.Machine) int64 {
 	has := m.Installed(r.Name)
 	if has.Entry == 0 && r.IsLost(has.Number) {
 		return has.Number
@@ -66,8 +66,8 @@ func needsLostEach(r *history.Release, m *history.Machine, v *history.Revision) 
 	return (v == nil || v.Entries == 0) && keepsLost(r, m, nil) && r.IsLost(m.Installed(r.Name).Entry)
 }
 
-// CheckEachNotLost returns an error if a new version lacks entries only because the depot has lost them.
-func CheckEachNotLost(r *history.Release, v *history.Revision, machines []*history.Machine) error {
+// checkEachNotLost returns an error if a new version lacks entries only because the depot has lost them.
+func checkEachNotLost(r *history.Release, v *history.Revision, machines []*history.Machine) error {
 	needing := history.Filter(machines, func(m *history.Machine) bool { return needsLostEach(r, m, v) })
 	if len(needing) == 0 {
 		return nil
@@ -79,11 +79,11 @@ func CheckEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 // hasLostEntry reports whether the depot may have only an earlier entry for a machine than the machine itself. The
 // machine would get no order for the next version.
 func hasLostEntry(r *history.Release, m MachineState) bool {
-	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(EntryOn(r, m.Machine)) {
+	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(entryOn(r, m.Machine)) {
 		return false
 	}
 	return history.Find(r.SetsFor(m.Target, m.Machine), func(v *history.Revision) bool {
-		return v.Entries > EntryOn(r, m.Machine) && (!v.NewEntries || v.Selects(m.Machine))
+		return v.Entries > entryOn(r, m.Machine) && (!v.NewEntries || v.Selects(m.Machine))
 	}) == nil
 }
 

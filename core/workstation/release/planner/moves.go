@@ -65,7 +65,7 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 		if move.Left == "" || move.Entry.Name != "" {
 			break
 		}
-		if move.Entry, err = EntryOf(r, sets, v, m.Machine); err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
+		if move.Entry, err = entryOf(r, sets, v, m.Machine); err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
 			return move, err
 		}
 	}

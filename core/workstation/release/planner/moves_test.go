@@ -153,3 +153,15 @@ func TestObstacleOfMachine(t *testing.T) { // R53
 		"a ring without entries": {"publish v1 site=x; install; publish v2 b --each=b:1; install; again a b --each=b:2 --cut; ls", "b: sync"},
 	}.check(t, "")
 }
+
+func TestEntriesAcrossRings(t *testing.T) { // R53
+	stories{
+		"a move during a later version's trial":      {"publish v2 a; install; label a site=y; sync", "a v2 y1"},
+		"an old agent with an update on its way":     {"old-agent; label a site=y; sync; publish v2; ls", ""},
+		"a new machine gets no retired own entry":    {"publish v2 --each=d:2,site=x:2; install; publish v3 --each=a:3; install; back; install; label d; sync d", "d no_entry"},
+		"a rotation keeps an own entry":              {"again c --each=site=x:2", "c v1 c1"},
+		"a damaged rotation does not end the search": {"again a --each=a:2; install; publish v2 b --each=b:3; install; set 2 pruned; set 2 damaged; publish v3 c", "c v3 c1"},
+		"a job's first entries":                      {"set 1 lost; label d; publish v2 d; set 3 sealed; publish v3 d --each=d:1", "d v3 1"},
+		"a failed version is no present entry":       {"publish v2 --each=site=y:y2,a:1; fail a; publish v3 --each=site=x:x1,site=y:y1,c:c1", "a v3 x1; b v3 x1; c v3 c1"},
+	}.check(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ")
+}

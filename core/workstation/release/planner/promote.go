@@ -34,7 +34,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	if err := cmp.Or(r.RequireRings("fleet release promote"), r.CheckComplete()); err != nil {
 		return p, err
 	}
-	v := FindPublication(r, version)
+	v := findPublication(r, version)
 	if v == nil {
 		return p, r.ErrNoVersion(version)
 	}

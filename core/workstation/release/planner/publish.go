@@ -42,9 +42,9 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	}
 }
 
-// TakenBackBy returns the key that has taken back the version with this name. It returns "" if there is no such key, or if
+// takenBackBy returns the key that has taken back the version with this name. It returns "" if there is no such key, or if
 // a member has published or promoted the version since.
-func TakenBackBy(r *history.Release, version string) string {
+func takenBackBy(r *history.Release, version string) string {
 	for _, v := range r.Revisions {
 		left := r.Revision(v.TakesBack)
 		switch {
@@ -59,9 +59,9 @@ func TakenBackBy(r *history.Release, version string) string {
 	return ""
 }
 
-// FindPublication is like LastNamed. But if a rollback has restored the version on only some machines, it returns the
+// findPublication is like LastNamed. But if a rollback has restored the version on only some machines, it returns the
 // publication that the other machines still have.
-func FindPublication(r *history.Release, name string) *history.Revision {
+func findPublication(r *history.Release, name string) *history.Revision {
 	last := r.LastNamed(name)
 	if last == nil || last.Aborts == 0 {
 		return last
@@ -72,8 +72,8 @@ func FindPublication(r *history.Release, name string) *history.Revision {
 	return last
 }
 
-// InheritEntries gives a new version without --each the entries of the version before it.
-func InheritEntries(r *history.Release, v *history.Revision) error {
+// inheritEntries gives a new version without --each the entries of the version before it.
+func inheritEntries(r *history.Release, v *history.Revision) error {
 	if !r.Exists() {
 		return nil
 	}
@@ -117,12 +117,12 @@ func (draft Publication) Complete(r *history.Release, v *history.Revision, machi
 	if work.Each != "" {
 		v.SetID = history.SetID{Entries: v.Number, EachName: work.Each, EntriesBy: v.Signer}
 	} else {
-		err = InheritEntries(r, v)
+		err = inheritEntries(r, v)
 	}
 	d = NewDelivery(v, machines)
 	d.TakeOptions(draft, work)
 	d.FromDraft = true
-	return d, cmp.Or(err, CheckEachNotLost(r, v, machines))
+	return d, cmp.Or(err, checkEachNotLost(r, v, machines))
 }
 
 // Choose returns the machines of a draft on which the command's key counts.
@@ -144,7 +144,7 @@ func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key)
 	if history.IsFull(own.Signer) {
 		return nil
 	}
-	member := TakenBackBy(r, version)
+	member := takenBackBy(r, version)
 	if member == "" {
 		return nil
 	}
@@ -152,10 +152,10 @@ func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key)
 		WithSteps(remedy.Fix("publish a new version, or ask a full member to publish this version again"))
 }
 
-// earlierPublication is like FindPublication. If the version was published for several rings, it prefers the publication
+// earlierPublication is like findPublication. If the version was published for several rings, it prefers the publication
 // that the draft repeats.
 func (draft Publication) earlierPublication(r *history.Release) *history.Revision {
-	last := FindPublication(r, draft.Version)
+	last := findPublication(r, draft.Version)
 	ofOtherRing := history.Find(r.Versions(), func(v *history.Revision) bool {
 		return v.Version == draft.Version && v.Promotes == 0 && !bytes.Equal(v.Scope, last.Scope) && draft.repeats(r, v)
 	})
@@ -165,7 +165,7 @@ func (draft Publication) earlierPublication(r *history.Release) *history.Revisio
 // repeats reports whether a draft only adds missing orders to the version with its name. With rings,
 // the same work for other machines is a new publication.
 func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
-	if !r.IsComplete() || !CanRepeat(r, v) {
+	if !r.IsComplete() || !canRepeat(r, v) {
 		return false
 	}
 	return !v.Rings || ((v.Only || !draft.Only) && bytes.Equal(v.Scope, draft.Scope))

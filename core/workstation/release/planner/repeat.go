@@ -21,9 +21,9 @@ type Repetition struct {
 	Waiting []*history.Machine
 }
 
-// CanRepeat reports whether a version keeps its number if it is published again. A version that is not good needs a new
+// canRepeat reports whether a version keeps its number if it is published again. A version that is not good needs a new
 // number once the plane has forgotten its batch, because machines would refuse the same order IDs.
-func CanRepeat(r *history.Release, v *history.Revision) bool {
+func canRepeat(r *history.Release, v *history.Revision) bool {
 	if v == r.Latest() {
 		return v.State == history.Good || v.Batch != nil
 	}
@@ -31,7 +31,7 @@ func CanRepeat(r *history.Release, v *history.Revision) bool {
 	return v.Rings && r.CheckAfterGaps(v) == nil && v == lastOfRing && v.State == history.Good && slices.Contains(r.InForce(), v)
 }
 
-// PlanRepetition decides what a draft adds to a version that has the same work and for which CanRepeat is true.
+// PlanRepetition decides what a draft adds to a version that has the same work and for which canRepeat is true.
 func PlanRepetition(r *history.Release, given *history.Revision, draft Publication, work *history.Body, machines []*history.Machine, now time.Time) (Repetition, error) {
 	v := *given
 	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.

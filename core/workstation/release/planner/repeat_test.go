@@ -73,7 +73,7 @@ func TestOnlyLatestVersionThatCanBeProvedKeepsItsNumber(t *testing.T) {
 		if !c.hasBatch {
 			v.Batch = nil
 		}
-		if CanRepeat(r, v) != c.want {
+		if canRepeat(r, v) != c.want {
 			t.Errorf("%+v: got the opposite", c)
 		}
 	}

@@ -102,7 +102,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 	plan.NoGood = len(plan.Concerned) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
 	// The order to forget a release has the number of the installed version, so that the machine accepts that version again.
 	for _, number := range slices.Sorted(maps.Keys(leaving)) {
-		plan.Deliveries = append(plan.Deliveries, NewNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
+		plan.Deliveries = append(plan.Deliveries, newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
 	}
 	err = p.addBatches(&plan, batches)
 	return plan, err
@@ -159,7 +159,7 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	case roundBatch:
 		return newRound(v, machines, v.Batch, now)
 	case checkBatch:
-		return NewNotice(v.Mark(), v.AuthorKey(), "false", machines, now)
+		return newNotice(v.Mark(), v.AuthorKey(), "false", machines, now)
 	}
 	d := newCatchUp(v, machines, now)
 	d.suitNewcomers()
