@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
@@ -77,6 +78,11 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 			return bad("%.64q is not a machine ID or name", word)
 		}
 	}
+	above := c.r.URL.Query().Get("list_above")
+	number, err := strconv.ParseInt(above, 10, 64)
+	if above != "" && (err != nil || !req.Signers) {
+		return bad(`"list_above" must be a number, and needs "signers"`)
+	}
 	return a.stream(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
 		for _, word := range req.Words {
 			var sel store.Selection
@@ -90,6 +96,9 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 					if req.Signers {
 						found.Signers = r.ReportedSigners()
 						found.Signers.AgeS = found.Machine.LastCheckAgeS
+					}
+					if above != "" && (found.Signers.Team == nil || found.Signers.Team.Number <= number) {
+						return nil
 					}
 					return add(found)
 				})

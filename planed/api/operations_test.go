@@ -64,7 +64,7 @@ var operations = map[string]operation{
 	"GET /v1/machines/{id}/log":       op("showLog", "Read a machine's uploaded log", nil, wire.Log{}),
 	"GET " + wire.PathNames:           op("completeName", "Complete a machine's name", nil, wire.Words{}, "prefix"),
 	"GET " + wire.PathLabels:          op("completeLabel", "Complete a label", nil, wire.Words{}, "prefix"),
-	"POST " + wire.PathResolve:        op("resolve", "Find the machines for many names or IDs", wire.ResolveRequest{}, wire.Resolved{}),
+	"POST " + wire.PathResolve:        op("resolve", "Find the machines for many names or IDs", wire.ResolveRequest{}, wire.Resolved{}, "list_above"),
 	"POST " + wire.PathEvents:         op("listEvents", "List absences, changes of health and versions, and outages of the plane", wire.EventsRequest{}, wire.Events{}),
 	"GET " + wire.PathOverview:        op("overview", "Show what needs attention", nil, wire.Overview{}),
 
@@ -124,6 +124,7 @@ var parameters = map[string]string{
 	"accepting":      "`true` or `false`.",
 	"limit":          "The maximum number of results on this page.",
 	"after":          "The field `next` of the previous page. For the audit log, the number of the last entry read.",
+	"list_above":     "With signers, keeps only the machines whose list of members has a higher number.",
 	"prefix":         "The start of the word.",
 	"machine":        "A machine ID.",
 	"id":             "The ID of an order or of a batch.",

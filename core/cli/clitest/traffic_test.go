@@ -43,7 +43,7 @@ func TestListsAreCompressedAndOneMachineNeedsNoList(t *testing.T) {
 		t.Errorf("a list of %d bytes takes %d bytes", len(all.out), list)
 	}
 	byName := team.fleet(forOneMachine[0]).DownBytes
-	if byLabel := team.fleet(forOneMachine[1]).DownBytes; byLabel > byName+list/2 {
+	if byLabel := team.fleet(forOneMachine[1]).DownBytes; byLabel > byName+list/2 || byName > all.DownBytes {
 		t.Errorf("a run takes %d bytes by label and %d by name; the list has %d", byLabel, byName, list)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -66,12 +67,21 @@ func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
 // Signers returns what the machines with these IDs last reported about their signers, by ID. It omits the machines
 // that the plane does not know. Older planes answer with wire.CodeBadRequest or wire.CodeNotFound.
 func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.MachineSigners, error) {
+	return c.signers(ctx, ids, "")
+}
+
+// SignersAhead is like Signers, but omits the machines whose list of members has at most this number. Older planes omit none.
+func (c *Client) SignersAhead(ctx context.Context, ids []string, number int64) (map[string]wire.MachineSigners, error) {
+	return c.signers(ctx, ids, "?list_above="+strconv.FormatInt(number, 10))
+}
+
+func (c *Client) signers(ctx context.Context, ids []string, query string) (map[string]wire.MachineSigners, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
 	found := make(map[string]wire.MachineSigners, len(ids))
 	memory := 0
 	for part := range slices.Chunk(ids, wire.MaxResolve) {
-		resp, err := c.open(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part, Signers: true})
+		resp, err := c.open(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, Signers: true})
 		if err != nil {
 			return nil, err
 		}

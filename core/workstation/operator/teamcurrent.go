@@ -43,7 +43,7 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 	if builtIn, is := d.BuiltIn(); is {
 		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.List.Team) })
 	}
-	reports, _ := client.Signers(ctx, machines)
+	reports, _ := client.SignersAhead(ctx, machines, v.List.Number)
 	asking.Wait()
 	if s.lacksList(inForce, atDepot.List) {
 		return s.laterListAt("the depot")
