@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
-	"flag"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strconv"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -26,8 +25,6 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 	"fleet.example/fleet/planed/store/storetest"
 )
-
-var update = flag.Bool("update", false, "write the golden files anew")
 
 // world is an API over a real store, with one principal of each kind.
 type world struct {
@@ -505,15 +502,7 @@ func TestDocumentsMatchGoldenFiles(t *testing.T) {
 		got := strings.NewReplacer(w.id, "m_first", w.mine, "m_second", gone, "m_third").Replace(pretty.String())
 		got = maskHashes(got)
 		file := filepath.Join("testdata", name+".json")
-		if *update {
-			must(t, os.MkdirAll("testdata", 0o755))
-			must(t, os.WriteFile(file, []byte(got), 0o644))
-		}
-		want, err := os.ReadFile(file)
-		must(t, err)
-		if got != string(want) {
-			t.Errorf("%s:\n%s\nwant:\n%s", name, got, want)
-		}
+		golden.File(t, file, got)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"reflect"
 	"regexp"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -33,11 +33,7 @@ func TestOpenAPIDescribesEveryRoute(t *testing.T) {
 	doc.Components.Schemas = openapi3.Schemas(types)
 	want, err := json.MarshalIndent(doc, "", "  ")
 	must(t, err)
-	if want = append(want, '\n'); *update {
-		must(t, os.WriteFile("openapi.json", want, 0o644))
-	} else if OpenAPI != string(want) {
-		t.Error("openapi.json is outdated; run: go test ./planed/api -run OpenAPI -update")
-	}
+	golden.File(t, "openapi.json", string(want)+"\n")
 	loaded, err := openapi3.NewLoader().LoadFromData(want)
 	must(t, err)
 	must(t, loaded.Validate(t.Context()))

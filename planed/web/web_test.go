@@ -2,14 +2,12 @@ package web
 
 import (
 	"crypto/tls"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/url"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
@@ -26,8 +25,6 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 	"fleet.example/fleet/planed/store/storetest"
 )
-
-var update = flag.Bool("update", false, "write the golden files anew")
 
 // site serves the pages over a real store and TLS, with two persons.
 type site struct {
@@ -173,15 +170,7 @@ func TestApproveMachineInBrowser(t *testing.T) { // R7, R8
 		got = regexp.MustCompile(`fl_[\w-]{43}`).ReplaceAllString(got, "fl_…")
 		got = regexp.MustCompile(`m_[a-z2-7]{26}`).ReplaceAllString(got, "m_…")
 		got = regexp.MustCompile(`\b[0-9A-Z]{4}-[0-9A-Z]{4}\b`).ReplaceAllString(strings.ReplaceAll(got, "ABCD-EFGH", "abcd-efgh"), "CODE-CODE")
-		path := filepath.Join("testdata", name+".golden")
-		if *update {
-			must(t, os.WriteFile(path, []byte(got), 0o644))
-		}
-		want, err := os.ReadFile(path)
-		must(t, err)
-		if got != string(want) {
-			t.Errorf("%s differs; got:\n%s", path, got)
-		}
+		golden.Text(t, name, got)
 		return a
 	}
 	show("signed-out", b.do("GET", "/approve", nil), 200)

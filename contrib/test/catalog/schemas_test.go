@@ -2,11 +2,9 @@ package catalog
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"go/ast"
 	"go/types"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,10 +12,9 @@ import (
 
 	"golang.org/x/tools/go/packages"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/cli/catalog"
 )
-
-var update = flag.Bool("update", false, "write core/cli/catalog/shapes.json")
 
 var isSchema = regexp.MustCompile(`^fleet\.[a-z-]+/v[0-9]+$`)
 
@@ -120,12 +117,5 @@ func TestShapesMatchGoTypes(t *testing.T) {
 	}
 	const file = root + "/core/cli/catalog/shapes.json"
 	want := "{\n" + strings.Join(lines, ",\n") + "\n}\n"
-	if *update {
-		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if have, err := os.ReadFile(file); err != nil || string(have) != want {
-		t.Error("shapes.json is outdated; run: go test ./contrib/test/catalog -run Shapes -update")
-	}
+	golden.File(t, file, want)
 }

@@ -4,15 +4,44 @@ package golden
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/rogpeppe/go-internal/diff"
 )
 
-var update = flag.Bool("update-documents", false, "write the golden files of documents")
+var update = flag.Bool("update", false, "write the golden files")
+
+// Text compares a text with testdata/NAME.golden.
+func Text(t *testing.T, name, got string) {
+	t.Helper()
+	File(t, filepath.Join("testdata", name+".golden"), got)
+}
+
+// File compares a text with a file. With the flag -update, it writes the file first.
+func File(t *testing.T, path, got string) {
+	t.Helper()
+	if *update {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(got), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Error(err)
+	}
+	if difference := diff.Diff(path, want, "got", []byte(got)); difference != nil {
+		dir, _ := os.Getwd()
+		test, _, _ := strings.Cut(t.Name(), "/")
+		t.Errorf("%sif the change is intended: go test %s -run '^%s$' -update", difference, dir, test)
+	}
+}
 
 // Documents compares each document with testdata/NAME.golden. The file contains two versions of
 // the document. In the first version, every empty field has an example value. The second version
@@ -24,21 +53,7 @@ func Documents(t *testing.T, documents map[string]any) {
 		full.Set(reflect.ValueOf(doc))
 		fill(full, 0)
 		got := encode(t, full.Interface()) + encode(t, doc)
-		path := filepath.Join("testdata", name+".golden")
-		if *update {
-			if err := os.MkdirAll("testdata", 0o755); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-		want, err := os.ReadFile(path)
-		if err != nil {
-			t.Error(err)
-		} else if got != string(want) {
-			t.Errorf("%s differs; got:\n%s\nwant:\n%s", path, got, want)
-		}
+		Text(t, name, got)
 	}
 }
 

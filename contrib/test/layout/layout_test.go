@@ -104,7 +104,8 @@ func TestImportsGoInOneDirection(t *testing.T) {
 			used = true
 			for _, imp := range p.Imports {
 				to, fleet := strings.CutPrefix(imp, module)
-				if fleet && !below(to, r.may...) {
+				isForTests := from == "core/cli/clitest" && to == "contrib/test/golden"
+				if fleet && !isForTests && !below(to, r.may...) {
 					t.Errorf("%s imports %s: %s", from, to, r.why)
 				}
 			}

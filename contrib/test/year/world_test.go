@@ -7,11 +7,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/env"
 )
 
@@ -73,8 +75,11 @@ func (w *world) tellf(format string, args ...any) {
 
 func (w *world) failf(format string, args ...any) {
 	w.t.Helper()
-	w.t.Fatalf("%s\nseed %d fails: %s\nto repeat it: go test ./contrib/test/year -run TestYear -seeds %d -hands %d",
-		w.story.String(), w.seed, fmt.Sprintf(format, args...), w.seed, w.hands)
+	repeat := fmt.Sprintf("-run '^TestYear$' -seeds %d -hands %d", w.seed, w.hands)
+	if !strings.HasPrefix(w.t.Name(), "TestYear/") {
+		repeat = "-run " + printable.Shell("^"+strings.ReplaceAll(regexp.QuoteMeta(w.t.Name()), "/", "$/^")+"$")
+	}
+	w.t.Fatalf("%s\nseed %d fails: %s\nto repeat it: go test ./contrib/test/year %s", w.story.String(), w.seed, fmt.Sprintf(format, args...), repeat)
 }
 
 func (w *world) check(err error) {

@@ -2,12 +2,11 @@ package clitest
 
 import (
 	"flag"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/workstation/screen"
 )
 
@@ -16,19 +15,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 // Golden compares a text with the file testdata/NAME.golden.
 func Golden(t *testing.T, name, got string) {
 	t.Helper()
-	path := filepath.Join("testdata", name+".golden")
-	if *update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("%s differs; got:\n%s\nwant:\n%s", path, got, want)
-	}
+	golden.Text(t, name, got)
 }
 
 // GoldenTable compares a table with a golden file. It prints the table 80 columns wide, then with colors, then 200

@@ -3,13 +3,12 @@ package sshconfig
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"os"
 	"strings"
 	"testing"
-)
 
-var update = flag.Bool("update", false, "write the golden files")
+	"fleet.example/fleet/contrib/test/golden"
+)
 
 // recorded is the output of OpenSSH 9.2 for one destination, with its defaults.
 func recorded(t *testing.T) *Config {
@@ -32,23 +31,6 @@ func recorded(t *testing.T) *Config {
 	return c
 }
 
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	path := "testdata/" + name
-	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(got, want) {
-		t.Errorf("%s differs; run with -update and look at the difference:\n%s", path, got)
-	}
-}
-
 func TestDocumentAndFieldsMatchGoldenFiles(t *testing.T) {
 	c := recorded(t)
 	var b bytes.Buffer
@@ -58,17 +40,17 @@ func TestDocumentAndFieldsMatchGoldenFiles(t *testing.T) {
 	if err := enc.Encode(c.Document()); err != nil {
 		t.Fatal(err)
 	}
-	golden(t, "document.golden", b.Bytes())
+	golden.Text(t, "document", b.String())
 	b.Reset()
 	for _, l := range c.Fields() {
 		b.WriteString(l.Keyword + " " + l.Value + "\n")
 	}
-	golden(t, "fields.golden", b.Bytes())
+	golden.Text(t, "fields", b.String())
 	b.Reset()
 	for _, l := range c.NotHonoured() {
 		b.WriteString(l.Keyword + " " + l.Value + "\n")
 	}
-	golden(t, "not-honoured.golden", b.Bytes())
+	golden.Text(t, "not-honoured", b.String())
 }
 
 // The JSON type of a keyword's value is the same for one value and for several.

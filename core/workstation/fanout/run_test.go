@@ -5,11 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,14 +14,13 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
-
-var update = flag.Bool("update", false, "write the golden files anew")
 
 // machines returns n machines with names and links.
 func machines(n int) []lookup.Machine {
@@ -67,23 +63,6 @@ func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 	return o.String(), e.String(), exit
 }
 
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name+".golden")
-	if *update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("%s differs; got:\n%s\nwant:\n%s", path, got, want)
-	}
-}
-
 // mixed succeeds, except on box-1, where fleet fails, and on box-3, where the remote command
 // fails.
 func mixed(_ context.Context, o *One) (Outcome, error) {
@@ -111,7 +90,7 @@ func TestEveryMachineHasOneResult(t *testing.T) {
 				t.Errorf("%s: %d characters: %s", name, n, l)
 			}
 		}
-		golden(t, name, "$ fleet do "+line+"\n"+out+"--- stderr\n"+errOut)
+		golden.Text(t, name, "$ fleet do "+line+"\n"+out+"--- stderr\n"+errOut)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -53,7 +54,7 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 	if exit != fault.Partial || errOut != "box-0: a notice\n" {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
-	golden(t, "outputs-jsonl", out)
+	golden.Text(t, "outputs-jsonl", out)
 	// For a single machine, the output has the same lines but no summary.
 	u.machines = u.machines[:1]
 	one, errOut, exit := u.run(t, "box-0 --jsonl")
