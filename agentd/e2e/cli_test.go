@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -61,10 +62,10 @@ func (m *machine) fleetApp(to reach.Target) *command.App {
 // reachOver connects to the target, whatever machine is named.
 func reachOver(to reach.Target) reach.Reach {
 	return reach.Reach{
-		Find: func(_ context.Context, _ *command.Call, word string) (lookup.Machine, error) {
+		Find: func(_ context.Context, _ *factory.Call, word string) (lookup.Machine, error) {
 			return lookup.Machine{ID: "m_x", Name: word, Link: new(operator.Link)}, nil
 		},
-		Open: func(context.Context, *command.Call, lookup.Machine) (reach.Target, error) { return to, nil },
+		Open: func(context.Context, *factory.Call, lookup.Machine) (reach.Target, error) { return to, nil },
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -47,10 +48,10 @@ func TestCopyShowsProgressOnTerminal(t *testing.T) {
 		drawn.Go(func() { io.Copy(&shown, outer) }) // this goroutine ends when the terminal is closed
 		dialer := &pausingDialer{cliTarget: cliTarget{m}, left: 4 << 20, paused: make(chan struct{}), resume: make(chan struct{})}
 		app := &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: file.Commands(reach.Reach{
-			Find: func(_ context.Context, _ *command.Call, word string) (lookup.Machine, error) {
+			Find: func(_ context.Context, _ *factory.Call, word string) (lookup.Machine, error) {
 				return lookup.Machine{ID: "m_x", Name: word}, nil
 			},
-			Open: func(context.Context, *command.Call, lookup.Machine) (reach.Target, error) { return dialer, nil },
+			Open: func(context.Context, *factory.Call, lookup.Machine) (reach.Target, error) { return dialer, nil },
 		})}
 		ended := make(chan int, 1)
 		go func() {

@@ -34,11 +34,11 @@ fleet help environment lists the keys and variables. This command does not conta
 		Flags:      command.ListFlags().With(furtherKeys()...),
 		Max:        1,
 		Positional: []*string{&opts.key},
-		Run:        func(_ context.Context, c *command.Call) error { return runConfig(c, opts) },
+		Run:        factory.Run(func(_ context.Context, c *factory.Call) error { return runConfig(c, opts) }),
 	}
 }
 
-func runConfig(c *command.Call, opts configOptions) error {
+func runConfig(c *factory.Call, opts configOptions) error {
 	settings, err := factory.Settings(c, furtherKeys()...)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func runConfig(c *command.Call, opts configOptions) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintList(c, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: factory.Of(c).Dirs.ConfigFiles()}, settings)
+		return command.PrintList(c.Call, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: c.Factory.Dirs.ConfigFiles()}, settings)
 	}
 	if oneKey {
 		_, err := c.Stdout.Println(settings[0].Value)

@@ -55,18 +55,18 @@ func externalName(name string) bool {
 func externalCommand(name, program string) *command.Command {
 	return &command.Command{Name: name, Group: "Programs on your PATH", Args: "…", Summary: "run " + program,
 		Help: "This program is not a part of fleet. Most programs describe themselves with --help.",
-		Run: func(_ context.Context, c *command.Call) error {
+		Run: factory.Run(func(_ context.Context, c *factory.Call) error {
 			env, err := externalEnviron(c)
 			if err == nil {
 				err = syscall.Exec(program, append([]string{"fleet-" + name}, c.Args...), env)
 			}
 			return fmt.Errorf("cannot run %s: %w", program, err)
-		}}
+		})}
 }
 
 // externalEnviron returns the environment for an external command. Each global setting that differs from its
 // default is exported as a variable, so the same settings apply if the program calls fleet.
-func externalEnviron(c *command.Call) ([]string, error) {
+func externalEnviron(c *factory.Call) ([]string, error) {
 	settings, err := factory.Settings(c)
 	if err != nil {
 		return nil, err
@@ -88,7 +88,8 @@ func externalEnviron(c *command.Call) ([]string, error) {
 }
 
 // completeExternal asks the program fleet_complete-NAME for candidates, as kubectl does for its plugins.
-func completeExternal(ctx context.Context, c *command.Call, name string, words []string) (found []command.Candidate) {
+func completeExternal(ctx context.Context, call *command.Call, name string, words []string) (found []command.Candidate) {
+	c := factory.CallOf(call)
 	env, err := externalEnviron(c)
 	if err != nil || !externalName(name) {
 		return nil

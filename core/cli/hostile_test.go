@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -372,7 +373,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // only a hung command takes this long, also with the race detector
 	defer cancel()
-	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *command.Call, lookup.Machine) (reach.Target, error) {
+	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *factory.Call, lookup.Machine) (reach.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
 	}}
 	app := program(getenv, "1", commands(env.Build{Version: "1"}, via))

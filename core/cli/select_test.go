@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -105,10 +106,10 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 		app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags()}
 		var m lookup.Machine
 		var err error
-		app.Commands = []*command.Command{{Name: "find", Run: func(ctx context.Context, c *command.Call) error {
+		app.Commands = []*command.Command{{Name: "find", Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			m, err = fanout.LinkedExactly(ctx, c, word)
 			return nil
-		}}}
+		})}}
 		app.Main([]string{"fleet", "find"}, command.IO{Stderr: &bytes.Buffer{}, Getenv: a.Getenv})
 		return m, err
 	}

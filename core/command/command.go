@@ -183,9 +183,9 @@ type Call struct {
 
 	Version string // the version of the program
 
-	// Factory owns what the program opens for this command. App.Around sets it, and the copies of a Call share it. Its type
+	// Resources has what the program opens for this command. App.Around sets it, and the copies of a Call share it. Its type
 	// belongs to the program: see package factory for fleet's.
-	Factory interface{ Close() }
+	Resources interface{ Close() }
 
 	// JSON and JSONLines are the values of --json and --jsonl (see JSONFlags). --jsonl turns --json off, so that no
 	// command mixes both formats.

@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -130,7 +131,7 @@ func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) 
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
 }
 
-func (a *Agents) open(_ context.Context, c *command.Call, m lookup.Machine) (reach.Target, error) {
+func (a *Agents) open(_ context.Context, c *factory.Call, m lookup.Machine) (reach.Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}

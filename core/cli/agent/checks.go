@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -26,12 +27,12 @@ depot. The exit code is 0 even if a check fails. fleet probe runs the checks now
 		Replaceable: true,
 		Max:         -1,
 		Flags:       command.JSONFlags(true).With(checksSpec.Flags()...),
-		Run:         func(ctx context.Context, c *command.Call) error { return runChecks(ctx, c, via) },
+		Run:         factory.Run(func(ctx context.Context, c *factory.Call) error { return runChecks(ctx, c, via) }),
 	}
 }
 
-func runChecks(ctx context.Context, c *command.Call, via reach.Reach) error {
-	selection, err := checksSpec.Parse(c)
+func runChecks(ctx context.Context, c *factory.Call, via reach.Reach) error {
+	selection, err := checksSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -38,11 +39,11 @@ or removed. If --timeout ends first, the exit code is 8, and the machine keeps d
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),
 			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
 		).With(drainSpec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error { return runDrain(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrain(ctx, c, via, opts) }),
 	}
 }
 
-func runDrain(ctx context.Context, c *command.Call, via reach.Reach, opts drainOptions) error {
+func runDrain(ctx context.Context, c *factory.Call, via reach.Reach, opts drainOptions) error {
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}

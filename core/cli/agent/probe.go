@@ -40,12 +40,12 @@ and waits for the machine's next checks.`,
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
 			command.Duration(&opts.timeout, "timeout", ask.AnswerWait, "give up on a machine after `D`; 0 means no limit"),
 		).With(probeSpec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error { return runProbe(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runProbe(ctx, c, via, opts) }),
 	}
 }
 
-func runProbe(ctx context.Context, c *command.Call, via reach.Reach, opts probeOptions) error {
-	selection, err := probeSpec.Parse(c)
+func runProbe(ctx context.Context, c *factory.Call, via reach.Reach, opts probeOptions) error {
+	selection, err := probeSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit t
 }
 
 func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration) (fanout.Outcome, error) {
-	_, plane, err := factory.Of(one.Call).Connect()
+	_, plane, err := one.Call.Factory.Connect()
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -118,7 +118,7 @@ func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	return fanout.Outcome{Document: doc, Words: view.Clean(view.ReadinessWords(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
-		screen.PrintBlockers(w, one.Label(), factory.Of(one.Call).HostOf(one.ID), r.Blockers)
+		screen.PrintBlockers(w, one.Label(), one.Call.Factory.HostOf(one.ID), r.Blockers)
 		return flush()
 	}}
 }

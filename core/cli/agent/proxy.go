@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
@@ -34,12 +35,12 @@ func proxyShowCommand(b env.Build) *command.Command {
 		Summary: "print the stored proxy of machines, without its password",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(proxySpec.Flags()...),
-		Run:     env.With(b, runProxyShow),
+		Run:     factory.Run(env.With(b, runProxyShow)),
 	}
 }
 
-func runProxyShow(ctx context.Context, e *env.Env, c *command.Call) error {
-	sel, err := proxySpec.Parse(c)
+func runProxyShow(ctx context.Context, e *env.Env, c *factory.Call) error {
+	sel, err := proxySpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -68,12 +69,12 @@ answer. The agent uses the new setting at once. Sessions continue.
 ` + upkeep.Help,
 		Max:   -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags(), opts.orOrder.Flags()),
-		Run:   env.With(b, opts.run),
+		Run:   factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	choice, err := opts.proxy.Read(c, true)
+func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	choice, err := opts.proxy.Read(c.Call, true)
 	if err != nil {
 		return err
 	}
@@ -81,7 +82,7 @@ func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *command.Cal
 	if opts.force {
 		args = append(args, "--force")
 	}
-	sel, err := opts.orOrder.Parse(c, proxySpec)
+	sel, err := opts.orOrder.Parse(c.Call, proxySpec)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/upkeep"
@@ -30,12 +31,12 @@ func restartCommand(via reach.Reach) *command.Command {
 		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + upkeep.Help,
 		Max:     -1,
 		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
-		Run:     opts.run,
+		Run:     factory.Run(opts.run),
 	}
 }
 
-func (opts *restartOptions) run(ctx context.Context, c *command.Call) error {
-	sel, err := opts.orOrder.Parse(c, restartSpec)
+func (opts *restartOptions) run(ctx context.Context, c *factory.Call) error {
+	sel, err := opts.orOrder.Parse(c.Call, restartSpec)
 	if err != nil {
 		return err
 	}

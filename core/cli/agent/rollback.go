@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
@@ -32,12 +33,12 @@ can run again, select the machines with --agent-version and the version that the
 ` + upkeep.Help,
 		Max:   -1,
 		Flags: slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
-		Run:   env.With(b, opts.run),
+		Run:   factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	sel, err := opts.orOrder.Parse(c, rollbackSpec)
+func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	sel, err := opts.orOrder.Parse(c.Call, rollbackSpec)
 	if err != nil {
 		return err
 	}

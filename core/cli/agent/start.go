@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -17,7 +18,7 @@ func startCommand(via reach.Reach) *command.Command {
 		Summary: "start the agent of a machine after a stop",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...),
-		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, startAgent) },
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),
 	}
 }
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -17,8 +17,8 @@ import (
 type stateChange func(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error)
 
 // changeState makes a change on every machine that the command line selects, and prints the state of each agent.
-func changeState(ctx context.Context, c *command.Call, via reach.Reach, spec fanout.Spec, change stateChange) error {
-	selection, err := spec.Parse(c)
+func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fanout.Spec, change stateChange) error {
+	selection, err := spec.Parse(c.Call)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -20,13 +21,13 @@ func stopCommand(via reach.Reach) *command.Command {
 		Help:    "The agent tells the plane that it is stopping. It stays stopped until fleet start, even after a reboot, a login, an install or an update. Running sessions continue.",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...).With(command.Bool(&viaDepot, "via-depot", "").Hidden()),
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			if viaDepot {
 				return fault.New(fault.Refused, wire.CodeForbidden, "cannot stop an agent over a meeting, because nothing could start it again").
 					WithHint("to keep work away from the machine, use fleet drain")
 			}
 			return changeState(ctx, c, via, spec, stopAgent)
-		},
+		}),
 	}
 }
 

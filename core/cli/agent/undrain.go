@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -17,7 +18,7 @@ func undrainCommand(via reach.Reach) *command.Command {
 		Summary: "allow new sessions on a machine again",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...),
-		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, undrainAgent) },
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, undrainAgent) }),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
@@ -76,11 +77,11 @@ fleet also updates machines automatically: see fleet help updates.`,
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
 			command.Duration(&opts.stayUp, "test-stay-up", time.Minute, "for test labs: replace the minute with `D`").Hidden(),
 		}),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}
@@ -88,7 +89,7 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		return err
 	}
 	e.SignKey = opts.orOrder.SignKey
-	sel, err := opts.orOrder.Parse(c, updateSpec)
+	sel, err := opts.orOrder.Parse(c.Call, updateSpec)
 	if err != nil {
 		return err
 	}

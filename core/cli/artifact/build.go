@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -50,11 +51,11 @@ func buildCommand(b env.Build) *command.Command {
 			command.Strings(&opts.vendorPlugins, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required(),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
-func (opts *buildOptions) run(ctx context.Context, b env.Build, c *command.Call) error {
+func (opts *buildOptions) run(ctx context.Context, b env.Build, c *factory.Call) error {
 	if !artifact.SupportedPlatform(opts.goos, opts.goarch) {
 		return artifact.Unsupported(opts.goos + "/" + opts.goarch)
 	}

@@ -47,7 +47,7 @@ With --image, this is fleet image build.`,
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
 		),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -76,12 +76,12 @@ type bundleDoc struct {
 	Image   string `json:"image,omitempty"`
 }
 
-func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	out := opts.out
 	if st, err := os.Lstat(out); out == "" || out == "-" || err == nil && !st.Mode().IsRegular() {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 			return err
 		}
 		b.Signers = b.Team.Keys
-	} else if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
+	} else if b.Signers, err = bundleSigners(c.Call, opts.signersFile, p); err != nil {
 		return err
 	}
 	if err := opts.addArtifact(e, &b); err != nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
@@ -31,8 +30,8 @@ func (opts *bundleOptions) checkImage(p *operator.Plane) error {
 }
 
 // addImage puts the secrets of a new image into a bundle, and records the image for the team.
-func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name string, b *artifact.Bundle) error {
-	_, client, err := factory.Of(c).Connect()
+func addImage(ctx context.Context, c *factory.Call, p *operator.Plane, name string, b *artifact.Bundle) error {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -49,7 +48,7 @@ func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name stri
 		b.Gate, err = joinTokenFile(ctx, client, name, key)
 	case waiting.Gated:
 		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
-		b.Gate, err = gateFile(ctx, keyring.Admitter{Client: client, Call: c, Plane: p})
+		b.Gate, err = gateFile(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // ImageCommand returns fleet image. Its commands are also fleet artifact bundle --image, images and retire.
@@ -34,11 +35,11 @@ The file is a secret: it has a new key, and a join token. The key admits nothing
 		Max:        1,
 		Positional: []*string{&opts.image},
 		Flags:      opts.flags(),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error {
+		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error {
 			if opts.image == "" {
 				return fault.Usagef("the name of the image is empty")
 			}
 			return opts.run(ctx, e, c)
-		}),
+		})),
 	}
 }

@@ -18,7 +18,7 @@ func imagesCommand() *command.Command {
 		Summary: "list the team's disk images",
 		Help:    "Each file from fleet image build has its own key, and its own row.",
 		Flags:   command.ListFlags(),
-		Run:     runImages,
+		Run:     factory.Run(runImages),
 	}
 }
 
@@ -37,15 +37,15 @@ type imageDoc struct {
 	Retired bool      `json:"retired"`
 }
 
-func runImages(ctx context.Context, c *command.Call) error {
-	p, err := factory.Of(c).Plane()
+func runImages(ctx context.Context, c *factory.Call) error {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
 	return showImages(ctx, c, p)
 }
 
-func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
+func showImages(ctx context.Context, c *factory.Call, p *operator.Plane) error {
 	images, err := team.Images(ctx, factory.TeamSession(c, p, ""))
 	if err != nil {
 		return err
@@ -61,11 +61,11 @@ func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
 		grid.Add(screen.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c, doc, doc.Images)
+		return command.PrintList(c.Call, doc, doc.Images)
 	}
 	if len(images) == 0 {
 		c.Notef("no images; make one with: fleet image build NAME")
 		return nil
 	}
-	return grid.Write(screen.Of(c))
+	return grid.Write(screen.Of(c.Call))
 }

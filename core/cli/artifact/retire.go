@@ -23,12 +23,12 @@ still join with a file from fleet admit.`,
 		Min:   1,
 		Max:   1,
 		Flags: command.JSONFlags(false),
-		Run:   runRetire,
+		Run:   factory.Run(runRetire),
 	}
 }
 
-func runRetire(ctx context.Context, c *command.Call) error {
-	p, err := factory.Of(c).Plane()
+func runRetire(ctx context.Context, c *factory.Call) error {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -56,8 +56,8 @@ func runRetire(ctx context.Context, c *command.Call) error {
 }
 
 // endJoinTokens ends the join tokens of all images with a name, and returns how many it has ended.
-func endJoinTokens(ctx context.Context, c *command.Call, name string) (ended int, err error) {
-	_, client, err := factory.Of(c).Connect()
+func endJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int, err error) {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return 0, err
 	}

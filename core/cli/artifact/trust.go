@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 )
 
@@ -22,11 +23,11 @@ func trustCommand(b env.Build) *command.Command {
 		Summary:    "trust the artifacts that are signed with a key",
 		Min:        1,
 		Max:        1,
-		Run:        env.With(b, runTrust),
+		Run:        factory.Run(env.With(b, runTrust)),
 	})
 }
 
-func runTrust(_ context.Context, e *env.Env, c *command.Call) error {
+func runTrust(_ context.Context, e *env.Env, c *factory.Call) error {
 	text, err := artifact.ReadFile(c.Arg(0), keyring.MaxFile)
 	if err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)

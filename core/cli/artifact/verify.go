@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func verifyCommand(b env.Build) *command.Command {
@@ -17,11 +18,11 @@ func verifyCommand(b env.Build) *command.Command {
 		Min:        1,
 		Max:        1,
 		Flags:      command.JSONFlags(false),
-		Run:        env.With(b, runVerify),
+		Run:        factory.Run(env.With(b, runVerify)),
 	}
 }
 
-func runVerify(_ context.Context, e *env.Env, c *command.Call) error {
+func runVerify(_ context.Context, e *env.Env, c *factory.Call) error {
 	signers, err := e.Signers()
 	if err != nil {
 		return err

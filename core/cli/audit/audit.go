@@ -36,7 +36,7 @@ func Command() *command.Command {
 		),
 		Verbs: []*command.Command{verifyCommand()},
 		Mux:   command.Mux{Begins: command.BeginsWithOutput},
-		Run:   func(ctx context.Context, c *command.Call) error { return runAudit(ctx, c, opts) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runAudit(ctx, c, opts) }),
 	}
 }
 
@@ -47,7 +47,7 @@ func (o auditOptions) check() error {
 	return nil
 }
 
-func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
+func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 	}
 
 	names := auditNames{}
-	out := screen.NewLongList(c, func(entries []wire.AuditEntry) *screen.Grid {
+	out := screen.NewLongList(c.Call, func(entries []wire.AuditEntry) *screen.Grid {
 		names.learn(ctx, client, entries)
 		return auditGrid(entries, names)
 	})

@@ -27,12 +27,12 @@ verified it up to these entries before, or never.
 A plane that was restored from a backup has lost its latest entries. If you know that
 this is the reason, --reset accepts the chain as it is now.`,
 		Flags: command.JSONFlags(true).With(command.Bool(&opts.reset, "reset", "ignore the result of the previous verification")),
-		Run:   func(ctx context.Context, c *command.Call) error { return runVerify(ctx, c, opts) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runVerify(ctx, c, opts) }),
 	}
 }
 
-func runVerify(ctx context.Context, c *command.Call, opts verifyOptions) error {
-	plane, client, err := factory.Of(c).Connect()
+func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func runVerify(ctx context.Context, c *command.Call, opts verifyOptions) error {
 	if err := plane.SetAuditHead(ctx, chain.head); err != nil {
 		return err
 	}
-	return printVerified(c, chain)
+	return printVerified(c.Call, chain)
 }
 
 func printVerified(c *command.Call, chain auditChain) error {

@@ -22,10 +22,11 @@ import (
 
 // Values returns the candidates for the word that is being typed. "files" is true if the shell should offer local
 // files too.
-func Values(ctx context.Context, c *command.Call, s command.Slot) (found []command.Candidate, files bool) {
+func Values(ctx context.Context, call *command.Call, s command.Slot) (found []command.Candidate, files bool) {
+	c := factory.CallOf(call)
 	argument := s.Flag == ""
 	switch {
-	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachines(c):
+	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachines(c.Call):
 		return completeLabels(ctx, c, s.Word), false
 	case argument && s.Command == "cp":
 		return completeCopyPlace(ctx, c, s.Word)
@@ -68,8 +69,8 @@ func hasMachines(c *command.Call) bool {
 }
 
 // wordsAtPlane asks the plane for the names or labels that start with prefix.
-func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Client, context.Context, string) (wire.Words, error), prefix string) ([]string, error) {
-	_, client, err := factory.Of(c).Connect()
+func wordsAtPlane(ctx context.Context, c *factory.Call, ask func(*planeclient.Client, context.Context, string) (wire.Words, error), prefix string) ([]string, error) {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +85,7 @@ func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Cl
 
 // completeMachines returns the matching machine names with suffix appended. If the plane does not answer, the
 // names come from the local links.
-func completeMachines(ctx context.Context, c *command.Call, prefix, suffix string) (found []command.Candidate) {
+func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix string) (found []command.Candidate) {
 	names, err := wordsAtPlane(ctx, c, (*planeclient.Client).Names, prefix)
 	if err != nil {
 		for _, l := range reach.StoredLinks(c) {
@@ -100,7 +101,7 @@ func completeMachines(ctx context.Context, c *command.Call, prefix, suffix strin
 }
 
 // completeLabels completes the last term of a selector: first its key, then its value.
-func completeLabels(ctx context.Context, c *command.Call, word string) (found []command.Candidate) {
+func completeLabels(ctx context.Context, c *factory.Call, word string) (found []command.Candidate) {
 	start := strings.LastIndexByte(word, ',') + 1
 	term := word[start:]
 	labels, _ := wordsAtPlane(ctx, c, (*planeclient.Client).Labels, strings.Replace(term, "!=", "=", 1))
@@ -118,7 +119,7 @@ func completeLabels(ctx context.Context, c *command.Call, word string) (found []
 }
 
 // completePlace completes MACHINE:PATH.
-func completePlace(ctx context.Context, c *command.Call, word string) []command.Candidate {
+func completePlace(ctx context.Context, c *factory.Call, word string) []command.Candidate {
 	if machine, path, ok := strings.Cut(word, ":"); ok {
 		return completePaths(ctx, c, machine, machine+":", path)
 	}
@@ -128,7 +129,7 @@ func completePlace(ctx context.Context, c *command.Call, word string) []command.
 // completeCopyPlace completes an argument of fleet cp, which is MACHINE:PATH or a local path. Local paths are
 // normally left to the shell. If the word could also be the start of a machine name, completeCopyPlace returns
 // both the matching machines and the matching files.
-func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found []command.Candidate, files bool) {
+func completeCopyPlace(ctx context.Context, c *factory.Call, word string) (found []command.Candidate, files bool) {
 	if file.MachineOfPath(word) != "" {
 		return completePlace(ctx, c, word), false
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -18,7 +19,7 @@ import (
 // are already open. Opening a new one could wait for the person to touch a security key, run a ProxyCommand
 // that opens a browser, or start an automatic update. Pressing Tab must never do that.
 
-func completeSessions(ctx context.Context, c *command.Call) (found []command.Candidate) {
+func completeSessions(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	reach.IfConnected(ctx, c, c.Arg(0), func(a *agentclient.Client) {
 		if all, err := a.Sessions(ctx); err == nil {
 			for _, s := range all.Sessions {
@@ -33,7 +34,7 @@ func completeSessions(ctx context.Context, c *command.Call) (found []command.Can
 	return found
 }
 
-func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.Candidate) {
+func completeWorkspaces(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	machine := c.Arg(0)
 	for _, arg := range c.Args {
 		if named := file.MachineOfPath(arg); named != "" {
@@ -58,7 +59,7 @@ const (
 )
 
 // completePaths returns the remote paths that start with the typed text. It prepends "lead" to each result.
-func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
+func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
 	var place reach.WorkDir

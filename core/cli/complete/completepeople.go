@@ -19,8 +19,8 @@ func namesPerson(command string) bool {
 }
 
 // atPlane calls ask() with a client that has little time. It does nothing without a login.
-func atPlane(ctx context.Context, c *command.Call, ask func(context.Context, *operator.Plane, *planeclient.Client)) {
-	p, client, err := factory.Of(c).Connect()
+func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *operator.Plane, *planeclient.Client)) {
+	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return
 	}
@@ -30,7 +30,7 @@ func atPlane(ctx context.Context, c *command.Call, ask func(context.Context, *op
 }
 
 // completeOrders returns the IDs of the recent batches. Those of colleagues begin with the submitter.
-func completeOrders(ctx context.Context, c *command.Call) (found []command.Candidate) {
+func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
 		batches, _ := client.Batches(ctx, "")
 		for _, b := range batches {
@@ -63,7 +63,7 @@ func keyHolders(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 	return holders
 }
 
-func completePeople(ctx context.Context, c *command.Call) (found []command.Candidate) {
+func completePeople(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
 		for _, name := range slices.Compact(slices.Sorted(maps.Values(keyHolders(ctx, p, client)))) {
 			found = append(found, command.Candidate{Word: name})
@@ -74,7 +74,7 @@ func completePeople(ctx context.Context, c *command.Call) (found []command.Candi
 
 // completeKeys returns the keys of the person that the first argument names. For fleet signers, it returns the signers
 // of the named machines, or else everybody's keys.
-func completeKeys(ctx context.Context, c *command.Call, name string) (found []command.Candidate) {
+func completeKeys(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
 	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
 		holders := keyHolders(ctx, p, client)
 		keys := slices.Sorted(maps.Keys(holders))

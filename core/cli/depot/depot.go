@@ -41,18 +41,18 @@ func forgetCommand() *command.Command {
 		Summary: "stop using the chosen depot",
 		Help: `Orders that are already submitted still upload their output. This computer keeps its key, so it
 can read that output if you choose the depot again. In a team, the team stops using the depot.`,
-		Run: runForget,
+		Run: factory.Run(runForget),
 	})
 }
 
-func runForget(_ context.Context, c *command.Call) error {
-	if err := factory.Of(c).Dirs.ForgetDepot(); err != nil {
+func runForget(_ context.Context, c *factory.Call) error {
+	if err := c.Factory.Dirs.ForgetDepot(); err != nil {
 		return err
 	}
-	if err := factory.Of(c).Dirs.KeepMeetingDepot(nil); err != nil {
+	if err := c.Factory.Dirs.KeepMeetingDepot(nil); err != nil {
 		return err
 	}
-	return factory.Of(c).NoteForTeam(operator.DepotChange)
+	return c.Factory.NoteForTeam(operator.DepotChange)
 }
 
 // runServe replaces this process with depotd.

@@ -3,7 +3,6 @@ package depot
 import (
 	"context"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
@@ -13,9 +12,9 @@ import (
 
 // UseInvited makes the login key a signer of an invitation's depot, tests the depot and chooses it. It returns false if the
 // plane's team has another depot, which stays the choice.
-func UseInvited(ctx context.Context, c *command.Call, plane *operator.Plane, invited *invitation.Servers) (chosen bool, err error) {
+func UseInvited(ctx context.Context, c *factory.Call, plane *operator.Plane, invited *invitation.Servers) (chosen bool, err error) {
 	place := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
-	d, err := factory.Of(c).DepotAt(place)
+	d, err := c.Factory.DepotAt(place)
 	if err != nil {
 		return false, err
 	}

@@ -47,12 +47,12 @@ frees the files of a batch that has failed.
 The exit code is 5 if no depot is chosen, and 0 if the depot does not answer. To test the depot,
 run fleet depot use again.`,
 		Flags: command.JSONFlags(false),
-		Run:   runShow,
+		Run:   factory.Run(runShow),
 	}
 }
 
-func runShow(ctx context.Context, c *command.Call) error {
-	place, err := factory.Of(c).DepotPlace()
+func runShow(ctx context.Context, c *factory.Call) error {
+	place, err := c.Factory.DepotPlace()
 	if err != nil {
 		return err
 	}
@@ -68,8 +68,8 @@ func runShow(ctx context.Context, c *command.Call) error {
 	return printDepot(c, doc)
 }
 
-func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
-	d, err := factory.Of(c).DepotAt(doc.Location)
+func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
+	d, err := c.Factory.DepotAt(doc.Location)
 	if err != nil {
 		return err
 	}
@@ -86,15 +86,15 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
 			}
 		}
 	}
-	usage, err := factory.Of(c).DepotUsageAt(ctx, doc.Location)
+	usage, err := c.Factory.DepotUsageAt(ctx, doc.Location)
 	if err == nil {
 		doc.Usage = &usage
 	}
 	return err
 }
 
-func printDepot(c *command.Call, doc depotDoc) error {
-	key, err := factory.Of(c).Dirs.DepotKey()
+func printDepot(c *factory.Call, doc depotDoc) error {
+	key, err := c.Factory.Dirs.DepotKey()
 	if err != nil {
 		return err
 	}

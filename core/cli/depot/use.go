@@ -51,7 +51,7 @@ one if they differ.`,
 			command.Bool(&opts.forMeetings, "for-meetings", "use this built-in depot only for meetings, beside a bucket, on this computer"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -94,12 +94,12 @@ func (opts *useOptions) bucket(name string, getenv func(string) string) (place d
 	return place, nil
 }
 
-func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *useOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	place, err := opts.place(c.Getenv)
 	if err != nil {
 		return err
 	}
-	plane, err := factory.Of(c).Plane()
+	plane, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if opts.forMeetings {
 		return useForMeetings(ctx, c, place, key)
 	}
-	d, err := factory.Of(c).DepotAt(place)
+	d, err := c.Factory.DepotAt(place)
 	if err != nil {
 		return err
 	}
@@ -128,33 +128,33 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 }
 
 // choose stores the choice for this computer, and for the plane's team if it has one.
-func choose(c *command.Call, plane *operator.Plane, place depot.Location) error {
-	if err := factory.Of(c).Dirs.KeepDepot(place); err != nil {
+func choose(c *factory.Call, plane *operator.Plane, place depot.Location) error {
+	if err := c.Factory.Dirs.KeepDepot(place); err != nil {
 		return err
 	}
 	return plane.Changes().Note(operator.DepotChange)
 }
 
-func useForMeetings(ctx context.Context, c *command.Call, place depot.Location, key batch.Key) error {
+func useForMeetings(ctx context.Context, c *factory.Call, place depot.Location, key batch.Key) error {
 	if place.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot relay live connections")
 	}
-	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c), factory.Of(c).DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c.Call), c.Factory.DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
-	if err := factory.Of(c).Dirs.KeepMeetingDepot(&place); err != nil {
+	if err := c.Factory.Dirs.KeepMeetingDepot(&place); err != nil {
 		return err
 	}
 	return printDepot(c, depotDoc{Location: place})
 }
 
 // testDepot does what a submission, a machine and a reader do.
-func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key batch.Key) error {
-	if err := d.LearnUploads(ctx, factory.Of(c).Dirs, true); err != nil {
+func testDepot(ctx context.Context, c *factory.Call, d *operator.Depot, key batch.Key) error {
+	if err := d.LearnUploads(ctx, c.Factory.Dirs, true); err != nil {
 		return err
 	}
 	// The depot accepts a clock that is an hour behind its own.
-	room, err := batch.Reserve(ctx, ordering.Printer(c), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
+	room, err := batch.Reserve(ctx, ordering.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -31,7 +32,7 @@ func catCommand(via reach.Reach) *command.Command {
 			command.JSONErrorsFlag(),
 		},
 		Mux: command.Mux{Begins: command.BeginsOnSuccess}, // fleet-host prints a large file, because it can resume
-		Run: func(ctx context.Context, c *command.Call) error { return runCat(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCat(ctx, c, via, opts) }),
 	}
 }
 
@@ -48,8 +49,8 @@ func (opts *catOptions) check(c *command.Call) error {
 	return opts.path.checkNamesFile(c)
 }
 
-func runCat(ctx context.Context, c *command.Call, via reach.Reach, opts catOptions) error {
-	if err := opts.check(c); err != nil {
+func runCat(ctx context.Context, c *factory.Call, via reach.Reach, opts catOptions) error {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	agent, path, err := opts.path.open(ctx, c, via)

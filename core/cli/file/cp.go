@@ -67,11 +67,11 @@ failure, the same command finishes the copy in the same place, and skips what ha
 			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
 			inPlaceFlag(&opts.inPlace),
 		).With(cpSpec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCp(ctx, c, via, opts) }),
 	}
 }
 
-func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions) error {
+func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions) error {
 	args := slices.Clone(c.Args)
 	last := len(args) - 1
 	set := MachineOfPath(args[last])
@@ -81,7 +81,7 @@ func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions
 		set = ""
 	}
 	argsFor := func(set string) []string { return append(slices.Clone(args[:last]), set+args[last]) }
-	selection, err := cpSpec.ParseSelector(c, set, argsFor)
+	selection, err := cpSpec.ParseSelector(c.Call, set, argsFor)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions
 	}
 	plan := &copyPlan{via: via, opts: opts, sources: sources, dst: dst}
 	if opts.recursive || len(sources) > 1 {
-		plan.marks.open(factory.Of(c))
+		plan.marks.open(c.Factory)
 	}
 	if selection == nil {
 		return plan.marks.finish(plan.toNamedDestination(ctx, c))
@@ -116,7 +116,7 @@ type copyPlan struct {
 }
 
 // toNamedDestination copies the sources to the one place that DST names.
-func (p *copyPlan) toNamedDestination(ctx context.Context, c *command.Call) error {
+func (p *copyPlan) toNamedDestination(ctx context.Context, c *factory.Call) error {
 	copier := &copier{copyPlan: p, call: c}
 	summary, err := copier.copyAll(ctx)
 	if summary != nil && c.WantsJSON() {
@@ -141,7 +141,7 @@ func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fano
 // copier copies all sources to one destination. It connects once to each machine.
 type copier struct {
 	*copyPlan
-	call     *command.Call
+	call     *factory.Call
 	selected lookup.Machine          // the machine for which selectedMachine stands
 	agents   map[string]*reach.Agent // by copyPlace.machine
 	// returnsProblem makes the problem of a single file an error instead of a note, so that many machines share one message.
@@ -264,7 +264,7 @@ func (cp *copier) emptySummary() *wire.Copy {
 
 // copyOne copies one source, and adds the result to the summary.
 func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
-	t := newTransfer(cp.call, src, dst, cp.opts.recursive)
+	t := newTransfer(cp.call.Call, src, dst, cp.opts.recursive)
 	t.inPlace = cp.opts.inPlace
 	t.hidesProblems = cp.returnsProblem
 	cp.marks.apply(t)

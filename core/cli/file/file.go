@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -65,7 +66,7 @@ func (p remotePath) checkNamesFile(c *command.Call) error {
 }
 
 // open returns the machine's agent, which the caller must close, and the path resolved against the workspace.
-func (p remotePath) open(ctx context.Context, c *command.Call, via reach.Reach) (*reach.Agent, string, error) {
+func (p remotePath) open(ctx context.Context, c *factory.Call, via reach.Reach) (*reach.Agent, string, error) {
 	machine, path, _ := p.split()
 	agent, err := via.Agent(ctx, c, machine)
 	if err != nil {

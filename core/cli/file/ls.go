@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/screen"
@@ -49,11 +50,11 @@ func lsCommand(via reach.Reach) *command.Command {
 			opts.path.workspace.Flag(),
 		),
 		Mux: command.Mux{Begins: command.BeginsWithOutput},
-		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via, opts) }),
 	}
 }
 
-func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions) error {
+func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions) error {
 	if err := opts.path.check(true); err != nil {
 		return err
 	}
@@ -70,10 +71,10 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 		if c.WantsJSON() {
 			return c.Print(agent.One.About(info))
 		}
-		return printFiles(c, []wire.FileInfo{*info})
+		return printFiles(c.Call, []wire.FileInfo{*info})
 	}
 
-	list := &listing{call: c, machine: agent.One.Machine, unprinted: []wire.FileInfo{}}
+	list := &listing{call: c.Call, machine: agent.One.Machine, unprinted: []wire.FileInfo{}}
 	if err := agent.List(ctx, path, list.add); err != nil {
 		return err
 	}
@@ -86,7 +87,7 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 	if c.JSON {
 		return c.Print(agent.One.About(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.unprinted}))
 	}
-	return printFiles(c, list.unprinted)
+	return printFiles(c.Call, list.unprinted)
 }
 
 // listing collects the entries of a directory.

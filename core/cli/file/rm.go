@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -29,7 +30,7 @@ func rmCommand(via reach.Reach) *command.Command {
 			opts.match.flag(),
 			opts.path.workspace.Flag(),
 		},
-		Run: func(ctx context.Context, c *command.Call) error { return runRm(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
 	})
 }
 
@@ -37,8 +38,8 @@ func (opts *rmOptions) check(c *command.Call) error {
 	return cmp.Or(opts.path.check(false), opts.match.check(), opts.path.checkNamesFile(c))
 }
 
-func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions) error {
-	if err := opts.check(c); err != nil {
+func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions) error {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	agent, path, err := opts.path.open(ctx, c, via)

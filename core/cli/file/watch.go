@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -50,11 +51,11 @@ makes on a shared file system.`,
 			command.String(&opts.from, "from", "", "continue after the event with this `TOKEN`"),
 			opts.path.workspace.Flag(),
 		},
-		Run: func(ctx context.Context, c *command.Call) error { return runWatch(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWatch(ctx, c, via, opts) }),
 	}
 }
 
-func runWatch(ctx context.Context, c *command.Call, via reach.Reach, opts watchOptions) error {
+func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchOptions) error {
 	if err := opts.path.check(true); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -41,7 +42,7 @@ func writeCommand(via reach.Reach) *command.Command {
 			opts.match.flag(),
 			opts.path.workspace.Flag(),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runWrite(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWrite(ctx, c, via, opts) }),
 	}
 }
 
@@ -66,8 +67,8 @@ func (opts *writeOptions) check(c *command.Call) error {
 	return cmp.Or(opts.match.check(), opts.path.checkNamesFile(c))
 }
 
-func runWrite(ctx context.Context, c *command.Call, via reach.Reach, opts writeOptions) error {
-	if err := opts.check(c); err != nil {
+func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeOptions) error {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	agent, path, err := opts.path.open(ctx, c, via)

@@ -31,13 +31,13 @@ this command with an ADDRESS that begins with renewed-. fleet verifies that valu
 address and the signing key, so nobody has to go to the machine.`,
 		Min: 2,
 		Max: 2,
-		Run: env.With(b, runAudience),
+		Run: factory.Run(env.With(b, runAudience)),
 	})
 }
 
 // runAudience runs `fleet host audience`. It records an order address that a person has looked up on the
 // machine itself.
-func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
+func runAudience(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if err := lookup.CheckWord(c.Arg(0)); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	if err != nil && !order.IsAnnouncement(value) {
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -5,15 +5,16 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func exportCommand() *command.Command {
-	return &command.Command{Name: "export", Summary: "print all links as one JSON document", Flags: command.JSONFlags(false), Run: runExport}
+	return &command.Command{Name: "export", Summary: "print all links as one JSON document", Flags: command.JSONFlags(false), Run: factory.Run(runExport)}
 }
 
 // runExport prints the links. It omits each link's last connection result, which is meaningless on another
 // computer.
-func runExport(_ context.Context, c *command.Call) error {
+func runExport(_ context.Context, c *factory.Call) error {
 	plane, links, err := loadLinks(c)
 	if err != nil {
 		return err

@@ -23,8 +23,8 @@ type linksDoc struct {
 }
 
 // loadLinks returns the selected plane, and the links to its machines.
-func loadLinks(c *command.Call) (*operator.Plane, []operator.Link, error) {
-	plane, err := factory.Of(c).Plane()
+func loadLinks(c *factory.Call) (*operator.Plane, []operator.Link, error) {
+	plane, err := c.Factory.Plane()
 	if err != nil {
 		return nil, nil, err
 	}

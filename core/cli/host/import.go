@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -33,12 +34,12 @@ func importCommand() *command.Command {
 		Help:       "Import links only from people you trust, because the SSH options in a link can run programs. The document contains no host keys; pin them with fleet trust.",
 		Max:        1,
 		Positional: []*string{&opts.file},
-		Run:        func(ctx context.Context, c *command.Call) error { return runImport(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
 	})
 }
 
-func runImport(ctx context.Context, c *command.Call, opts importOptions) error {
-	b, err := readImport(c, opts.file)
+func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
+	b, err := readImport(c.Call, opts.file)
 	if err != nil {
 		return fmt.Errorf("cannot read links: %w", err)
 	}
@@ -59,7 +60,7 @@ func runImport(ctx context.Context, c *command.Call, opts importOptions) error {
 		return fault.Usagef("these links belong to the plane %q", doc.Plane).WithHint("add --plane %s", command.Quote(doc.Plane))
 	}
 
-	added, existed := newLinks(c, links, doc.Links)
+	added, existed := newLinks(c.Call, links, doc.Links)
 	if err := plane.Links().SaveAll(ctx, added); err != nil {
 		return err
 	}

@@ -40,18 +40,18 @@ In a team, the link replaces the team's, unless --local is given.`,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
 			With(env.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
-	if err := opts.destination.Check(c, opts.host); err != nil {
+	if err := opts.destination.Check(c.Call, opts.host); err != nil {
 		return err
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	if err != nil {
 		return err
 	}
-	fanout.NoteFullName(c, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
+	fanout.NoteFullName(c.Call, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
 	former, _, err := p.Links().Get(m.ID)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 
 // attachedElsewhere returns the active shared connections that reach l's machine through a different SSH
 // destination.
-func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []wire.MuxConnection {
+func attachedElsewhere(ctx context.Context, c *factory.Call, l operator.Link) []wire.MuxConnection {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	o, err := mux.OptionsOf(c)

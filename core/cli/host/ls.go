@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
@@ -18,11 +19,11 @@ func lsCommand() *command.Command {
 		Summary: "list the links",
 		Flags:   command.ListFlags(),
 		Mux:     command.Mux{Begins: command.BeginsWithOutput},
-		Run:     runLs,
+		Run:     factory.Run(runLs),
 	}
 }
 
-func runLs(_ context.Context, c *command.Call) error {
+func runLs(_ context.Context, c *factory.Call) error {
 	plane, links, err := loadLinks(c)
 	if err != nil {
 		return err
@@ -42,7 +43,7 @@ func runLs(_ context.Context, c *command.Call) error {
 		c.Notef("no links; fleet install and fleet host link create them")
 		return nil
 	}
-	if err := linkGrid(links, time.Now()).Write(screen.Of(c)); err != nil {
+	if err := linkGrid(links, time.Now()).Write(screen.Of(c.Call)); err != nil {
 		return err
 	}
 	for _, l := range links {

@@ -36,11 +36,11 @@ fleet test -v shows it.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
-		Run:        func(ctx context.Context, c *command.Call) error { return runSSHConfig(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runSSHConfig(ctx, c, opts) }),
 	}
 }
 
-func runSSHConfig(ctx context.Context, c *command.Call, opts sshConfigOptions) error {
+func runSSHConfig(ctx context.Context, c *factory.Call, opts sshConfigOptions) error {
 	h, err := factory.FindHost(ctx, c, strings.TrimSpace(opts.host), opts.ssh)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func runSSHConfig(ctx context.Context, c *command.Call, opts sshConfigOptions) e
 	for _, w := range conf.Warnings() {
 		c.Notef("ssh: %s", w)
 	}
-	if cmdflags.GlobalsOf(c).Verbose {
+	if cmdflags.GlobalsOf(c.Call).Verbose {
 		c.Notef("%s", conf.Origin())
 		for _, l := range conf.NotHonoured() {
 			c.Notef("ignored: %s %s", l.Keyword, l.Value)

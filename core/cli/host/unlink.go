@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -23,11 +24,11 @@ func unlinkCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.machine},
-		Run:        func(ctx context.Context, c *command.Call) error { return runUnlink(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runUnlink(ctx, c, opts) }),
 	})
 }
 
-func runUnlink(ctx context.Context, c *command.Call, opts unlinkOptions) error {
+func runUnlink(ctx context.Context, c *factory.Call, opts unlinkOptions) error {
 	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}

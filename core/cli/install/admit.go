@@ -69,7 +69,7 @@ your PATH replaces this command.`,
 			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are admitted already, so that the command can run again"),
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 		).With(opts.catchUp.Flags()...),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -176,7 +176,7 @@ func expandNames(words []string) (names []string, err error) {
 	return names, nil
 }
 
-func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	names, err := expandNames(c.Args)
 	if err != nil {
 		return err
@@ -184,15 +184,15 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	if err := opts.check(names); err != nil {
 		return err
 	}
-	labels, err := opts.identity.parseLabels(c)
+	labels, err := opts.identity.parseLabels(c.Call)
 	if err != nil {
 		return err
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
-	plane := keyring.Admitter{Client: client, Call: c, Plane: p}
+	plane := keyring.Admitter{Client: client, Call: c.Call, Plane: p}
 	if opts.skipExisting {
 		if names, err = opts.withoutAdmitted(ctx, plane, names); err != nil {
 			return err

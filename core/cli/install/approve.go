@@ -62,7 +62,7 @@ entry of --each, unless you give --with-each.
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 			command.Bool(&opts.yes, "yes", "approve without a prompt"),
 		).With(opts.catchUp.Flags()...),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -83,26 +83,26 @@ func (opts *approveOptions) check() error {
 	return nil
 }
 
-func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	labels, err := opts.identity.parseLabels(c)
+	labels, err := opts.identity.parseLabels(c.Call)
 	if err != nil {
 		return err
 	}
 	if opts.code == "" || requestCode(opts.code) != "" {
-		return opts.runForCopies(ctx, e, c, labels)
+		return opts.runForCopies(ctx, e, c.Call, labels)
 	}
 	code, err := parseCode(opts.code)
 	if err != nil {
 		return err
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
-	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c, Plane: p}, code, labels)
+	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p}, code, labels)
 }
 
 // approveCode approves a machine on which a person has run agentd enroll.
@@ -150,7 +150,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := newReplacer(c, p, plane.Client, asker(c, opts.yes, func() {}))
+		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}))
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
 		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheck(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})

@@ -15,7 +15,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -83,7 +82,7 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *env.Env, c *com
 			return err
 		}
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -30,12 +30,12 @@ type byCode struct {
 // withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved with a
 // code. "was" is the error from the attempt to connect normally. withoutSession returns that error unchanged if fleet
 // cannot prompt, or if the problem is anything other than a missing login.
-func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.Client, error) {
+func withoutSession(c *factory.Call, was error) (*operator.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
-	if f == nil || f.Code != wire.CodeLoginRequired || factory.Of(c).Identity.HasToken() || !c.Interactive() {
+	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasToken() || !c.Interactive() {
 		return nil, nil, was
 	}
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, nil, was
 	}

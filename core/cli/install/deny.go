@@ -18,11 +18,11 @@ func denyCommand(b env.Build) *command.Command {
 		Min:     1,
 		Max:     1,
 		Flags:   command.JSONFlags(false),
-		Run:     env.With(b, runDeny),
+		Run:     factory.Run(env.With(b, runDeny)),
 	}
 }
 
-func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
+func runDeny(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if requestCode(c.Arg(0)) != "" {
 		return fault.Usagef("a copy of an image cannot be denied, because it would ask again").WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}
@@ -30,7 +30,7 @@ func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(e.Call).Connect()
+	_, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func (opts *installOptions) takeFormerName(ctx context.Context, e *env.Env, p *o
 		return "", nil
 	}
 	old, found := formerMachine(ctx, e, p, client, o)
-	prompt := asker(e.Call, opts.yes, func() {})
+	prompt := asker(e.Call.Call, opts.yes, func() {})
 	switch {
 	case !found, typedID && old.ID != opts.host:
 		return "", nil

@@ -88,7 +88,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.Bool(&opts.yes, "yes", "do not ask; replace a machine only if --replace is given; let the hosts learn your sudo password"),
 			},
 			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -106,14 +106,14 @@ func (opts *installOptions) paceFlags() command.Flags {
 	}
 }
 
-func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *installOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	opts.host = strings.TrimSpace(c.Arg(0))
 	e.SignKey = opts.signKey
-	request, err := opts.request(c)
+	request, err := opts.request(c.Call)
 	if err != nil {
 		return err
 	}
-	if err := opts.check(c); err != nil {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
@@ -202,8 +202,8 @@ func (opts *installOptions) check(c *command.Call) error {
 }
 
 // installOne installs on the host that the argument names. The ten steps are in package install.
-func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *command.Call, o install.Options) error {
-	plane, client, err := factory.Of(e.Call).Connect()
+func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *factory.Call, o install.Options) error {
+	plane, client, err := e.Call.Factory.Connect()
 	loggedIn := err == nil
 	if !loggedIn {
 		plane, client, err = withoutSession(c, err)
@@ -238,14 +238,14 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	if err != nil {
 		return err
 	}
-	progress := env.ShowProgress(c, installer)
+	progress := env.ShowProgress(c.Call, installer)
 	if !loggedIn {
-		installer.Plane = &byCode{client: client, call: c, pause: progress.Done}
+		installer.Plane = &byCode{client: client, call: c.Call, pause: progress.Done}
 	}
 	if c.Interactive() && !c.WantsJSON() {
-		installer.Ask = progress.Ask(c)
+		installer.Ask = progress.Ask(c.Call)
 	}
-	installer.Agree = asker(c, opts.yes, progress.Done)
+	installer.Agree = asker(c.Call, opts.yes, progress.Done)
 	namesakes := newReplacer(c, plane, client, installer.Agree)
 	namesakes.moves = moves
 

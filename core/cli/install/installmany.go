@@ -17,7 +17,6 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -42,11 +41,11 @@ type hostsRun struct {
 func (opts *installOptions) installMany(ctx context.Context, e *env.Env, base install.Options) error {
 	pace := opts.pace
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
-	hosts, err := readHosts(ctx, e.Call, base, opts.hostsFile)
+	hosts, err := readHosts(ctx, e.Call.Call, base, opts.hostsFile)
 	if err != nil {
 		return err
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -78,7 +77,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *env.Env, base in
 	if pace.DryRun {
 		notePlugins(e)
 	}
-	return manyHosts.Over(ctx, e.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+	return manyHosts.Over(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
 		}

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -221,8 +222,8 @@ func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *r
 		ids[i] = m.ID
 		catchUp.Add(m.ID)
 	}
-	if err := teamcli.SyncApproved(ctx, plane.Call, plane.Plane, machines); err != nil {
+	if err := teamcli.SyncApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
 		plane.Call.Notef("%s; a machine may have only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
 	}
-	catchUp.Leave(ctx, plane.Call, reach.OverLinks())
+	catchUp.Leave(ctx, factory.CallOf(plane.Call), reach.OverLinks())
 }

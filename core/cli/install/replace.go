@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
@@ -50,7 +51,7 @@ type replacer struct {
 	beforeDelete func(context.Context)
 }
 
-func newReplacer(c *command.Call, p *operator.Plane, client *planeclient.Client, prompt question) replacer {
+func newReplacer(c *factory.Call, p *operator.Plane, client *planeclient.Client, prompt question) replacer {
 	var once sync.Once // the hosts of one command are installed concurrently
 	record := func(ctx context.Context) { once.Do(func() { releasing.RecordVerdicts(ctx, c, "") }) }
 	return replacer{plane: p, client: client, links: ask.KnownLinks(p), ask: prompt, beforeDelete: record}

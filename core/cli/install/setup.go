@@ -64,12 +64,12 @@ After an interruption, run the same command again. Until you are logged in, it t
 			command.Bool(&opts.agent.yes, "yes", "accept the plan with its URL; let the host learn your sudo password"),
 		}, opts.agent.destination.Flags()),
 		Light: true,
-		Run:   env.With(b, opts.run),
+		Run:   factory.Run(env.With(b, opts.run)),
 	}
 }
 
 // check also brings the URLs into their normal form.
-func (opts *setupOptions) check(c *command.Call) error {
+func (opts *setupOptions) check(c *factory.Call) error {
 	for _, url := range []*string{&opts.url, &opts.depotURL} {
 		normal, err := wire.PlaneURL(*url)
 		if err != nil && *url != "" {
@@ -80,24 +80,24 @@ func (opts *setupOptions) check(c *command.Call) error {
 	if err := wire.CheckName(opts.owner); err != nil && opts.owner != "" {
 		return fault.Usagef("--owner: %s", err)
 	}
-	if who := factory.Of(c).Identity; who.HasToken() || who.Job != nil {
+	if who := c.Factory.Identity; who.HasToken() || who.Job != nil {
 		return fault.Usagef("fleet setup logs a person in, so it takes neither a token nor the invitation of a job")
 	}
-	return opts.agent.check(c)
+	return opts.agent.check(c.Call)
 }
 
 // setup is one run of the command. Package planehost has its invariants.
 type setup struct {
 	*setupOptions
-	call     *command.Call
+	call     *factory.Call
 	stateDir string
 	host     planehost.Host
 	found    planehost.State
 	record   *planehost.Record
 }
 
-func (opts *setupOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	request, err := opts.agent.request(c)
+func (opts *setupOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	request, err := opts.agent.request(c.Call)
 	if err := cmp.Or(err, opts.check(c)); err != nil {
 		return err
 	}
@@ -136,14 +136,14 @@ func (s *setup) prepareServer(ctx context.Context, e *env.Env, request install.O
 		return err
 	}
 	if s.canAsk() {
-		installer.Ask = env.AskHostKey(s.call)
+		installer.Ask = env.AskHostKey(s.call.Call)
 	}
 	account, err := installer.Contact(ctx, request)
 	if err != nil {
 		return err
 	}
 	defer account.Close()
-	factory.Of(s.call).Sudo.ConfirmsAll = s.agent.yes
+	s.call.Factory.Sudo.ConfirmsAll = s.agent.yes
 	request.Sudo = true
 	root, err := installer.Contact(ctx, request)
 	if err != nil {
@@ -255,7 +255,7 @@ func (s *setup) logInAgain(ctx context.Context) error {
 		return err
 	}
 	s.say("logged in to %s, which is set up already", r.URL)
-	factory.Of(s.call).SelectPlane(r.URL)
-	factory.Of(s.call).FetchTeam()
+	s.call.Factory.SelectPlane(r.URL)
+	s.call.Factory.FetchTeam()
 	return nil
 }

@@ -17,7 +17,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 func (s *setup) canAsk() bool { return s.call.Interactive() && !s.call.WantsJSON() }
@@ -58,7 +57,7 @@ func (s *setup) againWith(url string) string {
 // checkFormerPlane refuses a URL at which this computer knows an earlier plane, as after a reinstall of the host.
 func (s *setup) checkFormerPlane() error {
 	url := s.record.URL
-	known, err := factory.Of(s.call).Dirs.OpenPlane(url)
+	known, err := s.call.Factory.Dirs.OpenPlane(url)
 	if err != nil || known.HasPin(s.found.Pin) { // the login reports a damaged plane
 		return nil
 	}

@@ -15,7 +15,6 @@ import (
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -57,8 +56,8 @@ func (opts *installOptions) planSudo(ctx context.Context, e *env.Env, p *operato
 	if !usesSudo {
 		return nil, nil
 	}
-	factory.Of(e.Call).Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // a colleague can change a link
-	return moves, opts.announceRoot(ctx, e.Call, p, hosts[0].StatementSigners)
+	e.Call.Factory.Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // a colleague can change a link
+	return moves, opts.announceRoot(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
 func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.PlacesOf(route)[len(route.Jumps)] }

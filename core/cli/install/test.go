@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -36,19 +37,19 @@ HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test pins no host k
 		Max:        1,
 		Positional: []*string{&opts.host},
 		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(env.ScopeFlag(&opts.scope)),
-		Run:        env.With(b, opts.run),
+		Run:        factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *testOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	host := strings.TrimSpace(opts.host)
 	if err := env.CheckScope(opts.scope); err != nil {
 		return err
 	}
-	if err := opts.destination.Check(c, host); err != nil {
+	if err := opts.destination.Check(c.Call, host); err != nil {
 		return err
 	}
-	by, err := opts.destination.Confirmation(c)
+	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ the unsaved work of removed workspaces stays on the machine.
 			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet has written into authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
 		}),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -69,8 +69,8 @@ func (opts *uninstallOptions) hostFlags() command.Flags {
 
 // run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
 // such as -p. A mistyped machine name therefore never makes fleet connect to an unrelated host.
-func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	if err := opts.orOrder.Check(c); err != nil {
+func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	if err := opts.orOrder.Check(c.Call); err != nil {
 		return err
 	}
 	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != ""
@@ -82,7 +82,7 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Ca
 	case isHost:
 		return opts.uninstallHost(ctx, e, c)
 	}
-	sel, err := uninstallSpec.Parse(c)
+	sel, err := uninstallSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ type uninstall struct {
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	outcome, err := u.installer.Do(ctx, one, "uninstalled", u.steps)
 	if doc, is := outcome.Document.(*wire.Install); is && err == nil && !one.WantsJSON() {
-		noteLeftovers(one.Call, doc)
+		noteLeftovers(one.Call.Call, doc)
 	}
 	return outcome, err
 }
@@ -126,8 +126,8 @@ func (u uninstall) steps(ctx context.Context, in *install.Env, link operator.Lin
 	return in.Uninstall(ctx, link)
 }
 
-func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *command.Call) error {
-	if _, err := fanout.Filter(c); err != nil {
+func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *factory.Call) error {
+	if _, err := fanout.Filter(c.Call); err != nil {
 		return err
 	}
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
@@ -137,13 +137,13 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	}
 	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error
-	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
+	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
-	if err := cmp.Or(env.CheckScope(o.Scope), opts.destination.Check(c, o.Host)); err != nil {
+	if err := cmp.Or(env.CheckScope(o.Scope), opts.destination.Check(c.Call, o.Host)); err != nil {
 		return err
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err == nil {
 		releasing.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
@@ -155,10 +155,10 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	}
 	in.AcceptLostWork = opts.acceptLostWork
 	in.RemoveKeys = opts.removeKeys
-	progress := env.ShowProgress(c, in)
-	o.IgnoreMissing = uninstallSpec.IgnoresMissing(c)
+	progress := env.ShowProgress(c.Call, in)
+	o.IgnoreMissing = uninstallSpec.IgnoresMissing(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
-		in.Ask = progress.Ask(c)
+		in.Ask = progress.Ask(c.Call)
 	}
 	doc, err := in.UninstallHost(ctx, o)
 	progress.Done()
@@ -174,7 +174,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 			result = step.Detail
 		}
 	}
-	noteLeftovers(c, doc)
+	noteLeftovers(c.Call, doc)
 	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err
 }

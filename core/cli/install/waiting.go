@@ -52,7 +52,7 @@ type waitingCopies struct {
 
 func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
 	c, p := plane.Call, plane.Plane
-	images, err := team.Images(ctx, factory.TeamSession(c, p, ""))
+	images, err := team.Images(ctx, factory.TeamSession(factory.CallOf(c), p, ""))
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -76,7 +76,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	w, unknown := openRequests(images, entries, requests.Sealed)
 	w.markBegun(begun)
 	if unknown > 0 {
-		advice := cmp.Or(factory.Of(c).Dirs.TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
+		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", view.Count(unknown, "request", "requests"), advice)
 	}
 	return w, nil

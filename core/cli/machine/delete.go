@@ -44,16 +44,16 @@ MACHINE must be an exact ID or name. --all and selectors require --yes. fleet de
 than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
 		Flags: command.JSONFlags(true).With(deleteSpec.Flags()...),
 		Max:   -1,
-		Run:   runDelete,
+		Run:   factory.Run(runDelete),
 	}
 }
 
-func runDelete(ctx context.Context, c *command.Call) error {
-	selection, err := deleteSpec.Parse(c)
+func runDelete(ctx context.Context, c *factory.Call) error {
+	selection, err := deleteSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 		rows, _ = client.Resolve(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
 	}
 	if asks {
-		if err := confirmOutOfReach(ctx, c, machines, rows, links); err != nil {
+		if err := confirmOutOfReach(ctx, c.Call, machines, rows, links); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ type deletion struct {
 }
 
 // find looks up an exact ID or name. If that machine is already deleted, find removes its link.
-func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (lookup.Machine, error) {
+func (d *deletion) find(ctx context.Context, _ *factory.Call, idOrName string) (lookup.Machine, error) {
 	m, err := lookup.AtPlane(ctx, d.client, idOrName, true)
 	if err == nil {
 		err = lookup.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)

@@ -48,12 +48,12 @@ until the machine is deleted. CSV has times in UTC, and durations in seconds.`,
 			command.Choice(&opts.output, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
 		),
 		Max: -1,
-		Run: func(ctx context.Context, c *command.Call) error { return runEvents(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runEvents(ctx, c, opts) }),
 	}
 }
 
-func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
-	filter, words, err := listFilter(c, nil)
+func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
+	filter, words, err := listFilter(c.Call, nil)
 	switch {
 	case err != nil:
 		return err
@@ -64,7 +64,7 @@ func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
 	if err != nil {
 		return err
 	}
-	fanout.NoteSelector(ctx, c, client, filter, len(ids))
+	fanout.NoteSelector(ctx, c.Call, client, filter, len(ids))
 	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
 		if ids, err = withReplaced(ctx, client, ids, names, filter.Except); err != nil {
 			return err
@@ -90,7 +90,7 @@ func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
 		return err
 	}
 	if !c.WantsJSON() {
-		noteMissingEvents(c, doc, since)
+		noteMissingEvents(c.Call, doc, since)
 	}
 	if !until.IsZero() {
 		doc.Events = slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return !e.At.Before(until) })
@@ -99,13 +99,13 @@ func runEvents(ctx context.Context, c *command.Call, opts eventsOptions) error {
 		return c.Print(doc)
 	}
 	if opts.output == "csv" {
-		return writeCSV(c, eventRows(doc.Events))
+		return writeCSV(c.Call, eventRows(doc.Events))
 	}
 	if len(doc.Events) == 0 {
 		c.Notef("no events for %s", view.Count(len(ids), "machine", "machines"))
 		return nil
 	}
-	return eventGrid(doc.Events).Write(screen.Of(c))
+	return eventGrid(doc.Events).Write(screen.Of(c.Call))
 }
 
 // period returns the times of --since and --until. The second one is zero without that flag.

@@ -39,12 +39,12 @@ func labelCommand(via reach.Reach) *command.Command {
 		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp + " --dry-run shows which versions the labels would change.\n\n" + ownLabelsHelp,
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
-		Run:     func(ctx context.Context, c *command.Call) error { return runLabel(ctx, c, via, catchUp) },
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
 	}
 }
 
-func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *releasing.CatchUp) error {
-	selection, err := labelSpec.Parse(c)
+func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *releasing.CatchUp) error {
+	selection, err := labelSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -52,11 +52,11 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
-	if err := checkOwnLabels(c, plane, req); err != nil {
+	if err := checkOwnLabels(c.Call, plane, req); err != nil {
 		return err
 	}
 
@@ -67,7 +67,7 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
 	catchUp.Labels = &req
 	catchUp.DryRun = selection.DryRun
-	defer l.noteWaiting(ctx, c, machines)
+	defer l.noteWaiting(ctx, c.Call, machines)
 	if selection.DryRun {
 		if err := checkMayLabel(c, plane); err != nil {
 			return err
@@ -81,14 +81,14 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 	}
 	defer catchUp.Leave(ctx, c, via)
 	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
-	offerErr := teamcall.OfferLabels(ctx, c, plane, l.earlier, !selection.Confirmed)
+	offerErr := teamcall.OfferLabels(ctx, c.Call, plane, l.earlier, !selection.Confirmed)
 	return cmp.Or(labelErr, offerErr)
 }
 
 // checkMayLabel lets a dry run fail where the plane would refuse the real one.
-func checkMayLabel(c *command.Call, plane *operator.Plane) error {
+func checkMayLabel(c *factory.Call, plane *operator.Plane) error {
 	switch {
-	case factory.Of(c).Identity.HasToken():
+	case c.Factory.Identity.HasToken():
 		return fault.New(fault.Refused, wire.CodeForbidden, "a token cannot change labels")
 	case plane.Login().HasLimitedKey():
 		return fault.New(fault.Refused, wire.CodeForbidden, "your key is limited, and cannot change labels")

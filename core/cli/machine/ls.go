@@ -65,7 +65,7 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 				return !opts.watch && !opts.ansible() && !opts.csv() && !slices.Contains(c.Args, "-")
 			},
 		},
-		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, opts) }),
 	}
 }
 
@@ -110,19 +110,19 @@ func (o lsOptions) check(c *command.Call) error {
 	return nil
 }
 
-func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
-	filter, words, err := listFilter(c, opts.releases)
+func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
+	filter, words, err := listFilter(c.Call, opts.releases)
 	if err != nil {
 		return err
 	}
-	if err := opts.check(c); err != nil {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	layout, err := newListLayout(c, opts)
 	if err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -135,21 +135,21 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	source := sourceOf(client, filter, words)
 	switch {
 	case opts.counts:
-		return printCounts(ctx, c, layout.columns, source)
+		return printCounts(ctx, c.Call, layout.columns, source)
 	case opts.ansible():
-		return printInventory(ctx, c, plane, source)
+		return printInventory(ctx, c.Call, plane, source)
 	case opts.csv():
-		return printCSV(ctx, c, layout, source)
+		return printCSV(ctx, c.Call, layout, source)
 	case opts.watch:
-		return watchMachines(ctx, c, layout, source.all)
+		return watchMachines(ctx, c.Call, layout, source.all)
 	}
 	names := fanout.NewNameCheck(plane)
-	defer names.Report(ctx, c)
+	defer names.Report(ctx, c.Call)
 	listed := &checkedMachines{machineSource: source, names: names}
-	if err := printMachines(ctx, c, layout, listed); err != nil {
+	if err := printMachines(ctx, c.Call, layout, listed); err != nil {
 		return err
 	}
-	fanout.NoteSelector(ctx, c, client, filter, listed.count)
+	fanout.NoteSelector(ctx, c.Call, client, filter, listed.count)
 	return nil
 }
 

@@ -26,7 +26,7 @@ type listLayout struct {
 	links      func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
-func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
+func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	columns, err := opts.columns()
 	if err != nil {
 		return listLayout{}, err
@@ -40,8 +40,8 @@ func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
 	return layout, err
 }
 
-func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
-	p, err := factory.Of(c).Plane()
+func linksByMachine(c *factory.Call) (map[string]operator.Link, error) {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ team, its releases and the depot.`,
 			command.Bool(&opts.check, "check", "print and exit as a Nagios plugin does"),
 			command.Bool(&opts.greet, "greet", "").Hidden(),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runOverview(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runOverview(ctx, c, opts) }),
 	}
 }
 
@@ -60,7 +60,7 @@ func OrGreeting(args []string) []string {
 	return args
 }
 
-func runOverview(ctx context.Context, c *command.Call, opts overviewOptions) error {
+func runOverview(ctx context.Context, c *factory.Call, opts overviewOptions) error {
 	if opts.check {
 		return runCheck(ctx, c)
 	}
@@ -74,7 +74,7 @@ func runOverview(ctx context.Context, c *command.Call, opts overviewOptions) err
 const greetWithin = 3 * time.Second
 
 // greet prints the overview. If that fails, it explains why and suggests what to do next.
-func greet(ctx context.Context, c *command.Call) error {
+func greet(ctx context.Context, c *factory.Call) error {
 	err := printOverview(ctx, c, true)
 	switch {
 	case err == nil:
@@ -113,8 +113,8 @@ type overviewDoc struct {
 }
 
 // printOverview prints at most one screen if it is a greeting.
-func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error {
-	plane, client, err := factory.Of(c).Connect()
+func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error {
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error 
 		lines = contentLines(n, s.Caller)
 	}
 	heads := []string{head}
-	if len(head) > screen.Of(c).Width {
+	if len(head) > screen.Of(c.Call).Width {
 		heads = strings.SplitAfterN(head, ": ", 2)
 	}
 	for _, line := range append(heads, lines...) {

@@ -31,7 +31,7 @@ type checkResult struct {
 	items   []advice.Item // nil if fleet could not look for problems
 }
 
-func runCheck(ctx context.Context, c *command.Call) error {
+func runCheck(ctx context.Context, c *factory.Call) error {
 	result, err := checkFleet(ctx, c)
 	if err != nil {
 		result = checkResult{status: checkUnknown, summary: err.Error()}
@@ -48,11 +48,11 @@ func runCheck(ctx context.Context, c *command.Call) error {
 	return &command.Exit{Status: result.status}
 }
 
-func checkFleet(ctx context.Context, c *command.Call) (checkResult, error) {
+func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 	if c.WantsJSON() { // the exit code of a usage error would mean CRITICAL
 		return checkResult{}, errors.New("--check prints text, so it does not work with --json")
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return checkResult{}, err
 	}

@@ -10,7 +10,6 @@ import (
 
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
@@ -35,7 +34,7 @@ type survey struct {
 	advice.Facts
 	depotWithin time.Duration // 0 means usageWithin
 
-	call   *command.Call
+	call   *factory.Call
 	plane  *operator.Plane
 	client *planeclient.Client
 
@@ -126,8 +125,8 @@ func (s *survey) readTeam(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dirs := factory.Of(s.call).Dirs
-	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir), ExchangeErr: factory.Of(s.call).ExchangeError(),
+	dirs := s.call.Factory.Dirs
+	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir), ExchangeErr: s.call.Factory.ExchangeError(),
 		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
 	for _, former := range v.List.Former {
 		if former.At.After(s.Team.LastRemoval) {
@@ -201,17 +200,17 @@ func (s *survey) readSecrets(ctx context.Context) {
 func (s *survey) readDepot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotWithin, usageWithin))
 	defer cancel()
-	place, _ := factory.Of(s.call).DepotPlace() // a command that needs the depot reports bad settings
+	place, _ := s.call.Factory.DepotPlace() // a command that needs the depot reports bad settings
 	s.HasDepot = place != nil
-	meetings, _ := factory.Of(s.call).MeetingDepot()
+	meetings, _ := s.call.Factory.MeetingDepot()
 	s.CanMeet = meetings != nil
-	s.Usage = factory.Of(s.call).DepotUsage(ctx)
+	s.Usage = s.call.Factory.DepotUsage(ctx)
 	s.lacksUsage = s.HasDepot && place.Bucket == "" && s.Usage == nil
 }
 
 func (s *survey) readReleases(ctx context.Context) {
 	within := partWithin
-	if s.plane.Team().Mode().InDepot() && factory.Of(s.call).ExchangeError() == nil { // the depot has just answered
+	if s.plane.Team().Mode().InDepot() && s.call.Factory.ExchangeError() == nil { // the depot has just answered
 		within = releasesWithin
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)

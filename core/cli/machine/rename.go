@@ -27,7 +27,7 @@ func renameCommand() *command.Command {
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runRename(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, opts) }),
 	}
 }
 
@@ -41,11 +41,11 @@ func (o renameOptions) check() error {
 	return nil
 }
 
-func runRename(ctx context.Context, c *command.Call, opts renameOptions) error {
+func runRename(ctx context.Context, c *factory.Call, opts renameOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

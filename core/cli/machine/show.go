@@ -38,15 +38,15 @@ func showCommand() *command.Command {
 		Max:        1,
 		Positional: []*string{&opts.machine},
 		Mux:        command.Mux{Begins: command.BeginsWithOutput},
-		Run:        func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, opts) }),
 	}
 }
 
-func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
+func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
-	p, client, err := factory.Of(c).Connect()
+	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func latestMeetings(ctx context.Context, results batch.Results, m wire.Machine) 
 }
 
 // printMachine prints a machine's record as JSON or as text.
-func printMachine(c *command.Call, m wire.Machine) error {
+func printMachine(c *factory.Call, m wire.Machine) error {
 	if c.WantsJSON() {
 		m.Schema = wire.SchemaMachine
 		return c.Print(view.About(m.ID, m.Name, m))
@@ -112,7 +112,7 @@ func printMachine(c *command.Call, m wire.Machine) error {
 	return describeMachine(c, m)
 }
 
-func describeMachine(c *command.Call, m wire.Machine) error {
+func describeMachine(c *factory.Call, m wire.Machine) error {
 	w, flush := c.Stdout.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
 	row("id", "%s", m.ID)
@@ -144,7 +144,7 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 	}
 	row("readiness", "%s", m.Readiness.State)
 	if len(m.Readiness.Blockers) > 0 {
-		screen.PrintBlockers(w, view.MachineName(m.Name, m.ID), factory.Of(c).HostOf(m.ID), m.Readiness.Blockers)
+		screen.PrintBlockers(w, view.MachineName(m.Name, m.ID), c.Factory.HostOf(m.ID), m.Readiness.Blockers)
 	}
 	if m.Accepting {
 		row("accepting", "true")

@@ -37,7 +37,7 @@ add --keep-orders.`,
 			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the waiting orders of the machines"),
 		).With(transferSpec.Flags()...),
 		Max: -1,
-		Run: func(ctx context.Context, c *command.Call) error { return runTransfer(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),
 	}
 }
 
@@ -51,15 +51,15 @@ func (o transferOptions) check(c *command.Call) error {
 	return nil
 }
 
-func runTransfer(ctx context.Context, c *command.Call, opts transferOptions) error {
-	selection, err := transferSpec.Parse(c)
+func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) error {
+	selection, err := transferSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	if err := opts.check(c); err != nil {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

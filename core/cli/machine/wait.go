@@ -40,7 +40,7 @@ After a restart or an update, only the new agent's probes count.`,
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),
 		).With(waitSpec.Flags()...),
 		Max: -1,
-		Run: func(ctx context.Context, c *command.Call) error { return runWait(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWait(ctx, c, opts) }),
 	}
 }
 
@@ -61,15 +61,15 @@ func (o waitOptions) check() error {
 	return nil
 }
 
-func runWait(ctx context.Context, c *command.Call, opts waitOptions) error {
+func runWait(ctx context.Context, c *factory.Call, opts waitOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	selection, err := waitSpec.Parse(c)
+	selection, err := waitSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -145,7 +145,7 @@ func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string)
 // key returns the person's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
 func (u *autoUpdater) key(plane *operator.Plane, m server.Upkept) (ssh.Signer, func(), error) {
-	call := *u.Call
+	call := *u.Call.Call
 	call.Getenv = func(name string) string {
 		if socket := m.Conn.Config.IdentityAgent; name == "SSH_AUTH_SOCK" && socket != "" {
 			return socket

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/mux"
 )
 
@@ -24,7 +25,7 @@ func Command(b env.Build, runFor RunFor) *command.Command {
 
 // askMux sends a request to the process that shares SSH connections. If none is running, askMux returns a status
 // with Running set to false.
-func askMux(ctx context.Context, c *command.Call, op string) (*wire.Mux, error) {
+func askMux(ctx context.Context, c *factory.Call, op string) (*wire.Mux, error) {
 	none := &wire.Mux{Schema: wire.SchemaMux, Connections: []wire.MuxConnection{}}
 	o, err := mux.OptionsOf(c)
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/mux/server"
 	"fleet.example/fleet/core/workstation/operator"
@@ -45,18 +46,18 @@ func serveCommand(b env.Build, runFor RunFor) *command.Command {
 		Summary: "run until standard input ends; with --shared, run until idle for ten minutes",
 		Hidden:  true,
 		Flags:   command.Flags{command.String(&socket, "shared", "", "listen on `SOCKET`, and serve all fleet commands of this user")},
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			err := runMux(ctx, b, c, socket, runFor)
 			if err != nil {
 				json.NewEncoder(c.Stdout.Raw()).Encode(mux.Ready{Error: fault.Of(err).Msg})
 			}
 			return err
-		},
+		}),
 	}
 }
 
 // runMux serves on the socket "shared". If that is "", it serves only the parent process.
-func runMux(ctx context.Context, b env.Build, c *command.Call, shared string, runFor RunFor) error {
+func runMux(ctx context.Context, b env.Build, c *factory.Call, shared string, runFor RunFor) error {
 	base, err := env.New(b, c)
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/mux"
 )
 
@@ -12,11 +13,11 @@ func startCommand() *command.Command {
 		Name:    "start",
 		Summary: "start the process that shares connections",
 		Flags:   command.JSONFlags(false),
-		Run:     runStart,
+		Run:     factory.Run(runStart),
 	}
 }
 
-func runStart(ctx context.Context, c *command.Call) error {
+func runStart(ctx context.Context, c *factory.Call) error {
 	o, err := mux.OptionsOf(c)
 	if err != nil {
 		return err
@@ -31,5 +32,5 @@ func runStart(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return showMux(c, a.Mux)
+	return showMux(c.Call, a.Mux)
 }

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/screen"
 )
@@ -19,16 +20,16 @@ func statusCommand() *command.Command {
 		Summary: "show the shared connections",
 		Flags:   command.ListFlags(),
 		Mux:     command.Mux{Begins: command.BeginsWithOutput},
-		Run:     runStatus,
+		Run:     factory.Run(runStatus),
 	}
 }
 
-func runStatus(ctx context.Context, c *command.Call) error {
+func runStatus(ctx context.Context, c *factory.Call) error {
 	m, err := askMux(ctx, c, mux.OpStatus)
 	if err != nil {
 		return err
 	}
-	return showMux(c, m)
+	return showMux(c.Call, m)
 }
 
 func showMux(c *command.Call, m *wire.Mux) error {

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -14,11 +15,11 @@ func stopCommand() *command.Command {
 		Name:    "stop",
 		Summary: "close all shared connections",
 		Flags:   command.JSONFlags(false),
-		Run:     runStop,
+		Run:     factory.Run(runStop),
 	}
 }
 
-func runStop(ctx context.Context, c *command.Call) error {
+func runStop(ctx context.Context, c *factory.Call) error {
 	m, err := askMux(ctx, c, mux.OpStop)
 	if err != nil {
 		return err

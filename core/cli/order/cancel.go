@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -54,11 +55,11 @@ stay for fleet order retry --cancelled, until you cancel the batch once more.`,
 			batchFormFlag(&opts.asBatch),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runCancel(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCancel(ctx, c, via, opts) }),
 	}
 }
 
-func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *cancelOptions) error {
+func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *cancelOptions) error {
 	o, err := ordering.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
@@ -71,8 +72,8 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	found.AsBatch = opts.asBatch
 	defer freeCancelled(ctx, o.Batches, found)
 	if found.Single() && !opts.running {
-		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && cancelVersion(ctx, c, o.Batches, b, false) {
-			return printCancellation(c, batch.NewCancellation(found, found), o.Finder)
+		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && cancelVersion(ctx, c.Call, o.Batches, b, false) {
+			return printCancellation(c.Call, batch.NewCancellation(found, found), o.Finder)
 		}
 		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])
 	}
@@ -87,13 +88,13 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	after.AsBatch = opts.asBatch
 	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
 	if b := found.Batch; b != nil && (!found.Single() || b.Counts.All == 1) {
-		defer cancelVersion(ctx, c, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
+		defer cancelVersion(ctx, c.Call, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
 	}
 	cancellation := batch.NewCancellation(found, after)
 	if opts.running && len(cancellation.Claimed) > 0 {
 		err = stopRunning(ctx, c, via, o.Batches, cancellation)
 	}
-	if printErr := printCancellation(c, cancellation, o.Finder); printErr != nil || err != nil {
+	if printErr := printCancellation(c.Call, cancellation, o.Finder); printErr != nil || err != nil {
 		return cmp.Or(err, printErr)
 	}
 	return cancellation.Verdict(opts.running)
@@ -131,7 +132,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 }
 
 // cancelOrder cancels a single order that waits.
-func cancelOrder(ctx context.Context, c *command.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
+func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
 	name := view.OrderName(o)
 	stop := remedy.Remove("to end it", "order", "cancel", "--running", name).
 		Destroying("the unfinished work of that order")
@@ -148,7 +149,7 @@ func cancelOrder(ctx context.Context, c *command.Call, via reach.Reach, finder *
 	defer cancelOverSSH(ctx, c, via, finder, []wire.OrderRecord{cancelled})
 	cancelled.Argv = o.Argv
 	if c.WantsJSON() {
-		return printOrder(c, cancelled)
+		return printOrder(c.Call, cancelled)
 	}
 	_, err = c.Stdout.Printf("%s  %s\n", name, cancelled.State)
 	return err

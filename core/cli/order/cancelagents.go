@@ -9,11 +9,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -25,7 +25,7 @@ import (
 const stopWithin = 20 * time.Second
 
 // stopRunning sends a stop for each claimed order, and waits briefly for the machines.
-func stopRunning(ctx context.Context, c *command.Call, via reach.Reach, client *batch.Client, s *batch.Cancellation) error {
+func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *batch.Client, s *batch.Cancellation) error {
 	stopping, err := client.SendStops(ctx, s)
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func stopRunning(ctx context.Context, c *command.Call, via reach.Reach, client *
 	within, cancel := context.WithTimeout(ctx, stopWithin)
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAll(within, c, via, stopping) })
-	follower := follow.New(c, client.Results, s.Claimed)
+	follower := follow.New(c.Call, client.Results, s.Claimed)
 	err = follower.Until(within, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
 	timedOut := within.Err() != nil
 	cancel()
@@ -46,7 +46,7 @@ func stopRunning(ctx context.Context, c *command.Call, via reach.Reach, client *
 }
 
 // wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check.
-func wakeAll(ctx context.Context, c *command.Call, via reach.Reach, machines []lookup.Machine) {
+func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []lookup.Machine) {
 	links := follow.NewLinks(via)
 	defer links.Close()
 	var group errgroup.Group
@@ -67,11 +67,11 @@ const cancelWithin = 20 * time.Second
 
 // cancelOverSSH tells the machines that SSH reaches of their cancelled orders. A cancel is otherwise only a note at the
 // plane, which could still deliver the order (R48). A machine that cannot be told is no error.
-func cancelOverSSH(ctx context.Context, c *command.Call, via reach.Reach, finder *batch.Finder, orders []wire.OrderRecord) {
+func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, orders []wire.OrderRecord) {
 	orders = slices.DeleteFunc(slices.Clone(orders), func(r wire.OrderRecord) bool { return r.State != wire.OrderCancelled })
 	machines, err := finder.Machines(orders)
 	if err != nil {
-		cmdflags.Verbosef(c, "cannot tell the machines: %v", err)
+		cmdflags.Verbosef(c.Call, "cannot tell the machines: %v", err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, cancelWithin)
@@ -87,7 +87,7 @@ func cancelOverSSH(ctx context.Context, c *command.Call, via reach.Reach, finder
 		}
 		group.Go(func() error {
 			if err := links.Cancel(ctx, fanout.Alone(c, m), orders[i].ID); err != nil {
-				cmdflags.Verbosef(c, "cannot tell %s: %v", m.Label(), err)
+				cmdflags.Verbosef(c.Call, "cannot tell %s: %v", m.Label(), err)
 				return nil
 			}
 			told.Add(1)

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"io"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -31,7 +31,7 @@ func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
 
 // withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.
 // Otherwise it has printed no output, and the caller tries SSH with all its patience.
-func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *batch.Finder, o wire.OrderRecord) (settled bool, err error) {
+func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (settled bool, err error) {
 	if r.depot == nil {
 		return false, nil
 	}
@@ -56,7 +56,7 @@ func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *ba
 	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
 		return true, err
 	}
-	follow.NoteFailure(c, one.Label(), err)
+	follow.NoteFailure(c.Call, one.Label(), err)
 	c.Notef("fleet: trying SSH again")
 	return false, nil
 }

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -27,11 +28,11 @@ func dismissCommand() *command.Command {
 results and their output, and you can still retry them. A limited key and a token cannot dismiss.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss all that fleet order ls --unresolved lists")),
-		Run:   opts.run,
+		Run:   factory.Run(opts.run),
 	}
 }
 
-func (opts *dismissOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all == (len(c.Args) > 0) {
 		return fault.Usagef("name the orders, or give only --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
 	}

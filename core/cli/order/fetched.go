@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -82,7 +83,7 @@ func storeEnded(ctx context.Context, c *command.Call, client *ordering.Client, i
 	}
 	aside := *c
 	aside.Stdout = c.Stderr // stdout has only the output of the command
-	return someWait, storeOrders(ctx, &aside, client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
+	return someWait, storeOrders(ctx, factory.CallOf(&aside), client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
 }
 
 // ordersOfMembers keeps the orders for the machines of this run. A repeated batch also has orders for machines that were
@@ -96,7 +97,7 @@ func ordersOfMembers(orders []wire.OrderRecord, members []batch.Member) []wire.O
 }
 
 // storeFetched runs fleet order output --to.
-func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, dir string) error {
+func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, dir string) error {
 	if r.depot == nil {
 		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithSteps(remedy.Look("", "help", "depot"))
 	}
@@ -108,7 +109,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 	if err != nil {
 		return err
 	}
-	started, err := startedOrders(c, found)
+	started, err := startedOrders(c.Call, found)
 	if err != nil {
 		return err
 	}
@@ -116,7 +117,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 }
 
 // storeOrders adds the fetched files of each order to its machine's directory below dir.
-func storeOrders(ctx context.Context, c *command.Call, finder *batch.Finder, source *follow.Depot, started []wire.OrderRecord, dir string) error {
+func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, source *follow.Depot, started []wire.OrderRecord, dir string) error {
 	machines, err := finder.Machines(started)
 	if err != nil {
 		return err

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
@@ -22,10 +21,10 @@ import (
 
 // checkOwnLimits refuses a person's work that the team's list forbids, with a machine's exit code. A typing mistake then
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
-func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) error {
+func checkOwnLimits(c *factory.Call, client *ordering.Client, job batch.Job) error {
 	p := client.Plane
-	isJob := c.WantsJSON() || factory.Of(c).Identity.Job != nil || factory.Of(c).Identity.HasToken()
-	hasLatestList := p.Membership().FollowsDepot() && factory.Of(c).ExchangeError() == nil
+	isJob := c.WantsJSON() || c.Factory.Identity.Job != nil || c.Factory.Identity.HasToken()
+	hasLatestList := p.Membership().FollowsDepot() && c.Factory.ExchangeError() == nil
 	if isJob || !hasLatestList || !p.Login().HasLimitedKey() {
 		return nil
 	}

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
@@ -64,7 +65,7 @@ it changes.`,
 			command.String(&opts.since, "since", "", "only orders that were submitted since `TIME`: 24h, or 2026-01-31"),
 			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
 			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags()...),
-		Run: opts.run}
+		Run: factory.Run(opts.run)}
 }
 
 // check returns the part of the filter that needs no request.
@@ -102,12 +103,12 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	return f, nil
 }
 
-func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
-	machines, err := fanout.Filter(c)
+func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
+	machines, err := fanout.Filter(c.Call)
 	if err != nil {
 		return err
 	}
-	filter, err := opts.check(c, machines != (wire.MachineFilter{}))
+	filter, err := opts.check(c.Call, machines != (wire.MachineFilter{}))
 	if err != nil {
 		return err
 	}
@@ -135,18 +136,18 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 		}
 		filter.Unresolved = true
 	}
-	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c), rereads: opts.watch || opts.batchSet}
+	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c.Call), rereads: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {
 		list.teamRecords = ordering.OpenTeamRecords(c, finder)
 		defer list.teamRecords.Close()
 	}
-	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
+	if list.machines, err = selectedMachines(ctx, c.Call, finder.Client, machines); err != nil {
 		return err
 	}
 	if opts.watch {
-		return watchOrders(ctx, c, list.all)
+		return watchOrders(ctx, c.Call, list.all)
 	}
-	out := &listPrinter{call: c, now: time.Now()}
+	out := &listPrinter{call: c.Call, now: time.Now()}
 	more, err := list.inParts(ctx, out.print)
 	if err != nil {
 		return err

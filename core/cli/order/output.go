@@ -43,17 +43,17 @@ that of other sessions: see fleet help attach.`,
 			command.String(&to, "to", "", "store the fetched files below `DIR`").SetOutsideConfig(&toGiven),
 			fanout.GroupFlag(&group),
 		),
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
 			}
-			r := outputReader{via: via, depot: factory.Of(c).ChosenDepot(), group: group}
+			r := outputReader{via: via, depot: c.Factory.ChosenDepot(), group: group}
 			defer r.depot.Close()
 			return r.run(ctx, c, to)
-		}}
+		})}
 }
 
-func (r outputReader) run(ctx context.Context, c *command.Call, to string) error {
+func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error {
 	ref, err := batch.ParseReference(c.Arg(0))
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ const findWithin = 2 * time.Second
 
 // onMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
-func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.Reference) error {
+func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.Reference) error {
 	m, err := r.via.Find(ctx, c, ref.Machine)
 	if err != nil {
 		return err
@@ -138,9 +138,9 @@ func findOrderBriefly(ctx context.Context, finder *batch.Finder, ref batch.Refer
 
 // latestSubmitted returns the ID of the last order that this computer has submitted to a machine in a batch. Without
 // such an order, it returns the ID in the reference.
-func latestSubmitted(c *command.Call, ref batch.Reference) string {
+func latestSubmitted(c *factory.Call, ref batch.Reference) string {
 	id := ref.Id
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return id
 	}
@@ -152,7 +152,7 @@ func latestSubmitted(c *command.Call, ref batch.Reference) string {
 	return id
 }
 
-func (r outputReader) overSSH(ctx context.Context, c *command.Call, m lookup.Machine, o wire.OrderRecord) error {
+func (r outputReader) overSSH(ctx context.Context, c *factory.Call, m lookup.Machine, o wire.OrderRecord) error {
 	id := o.ID
 	one := fanout.Alone(c, m)
 	agent, err := r.via.AgentOf(ctx, one)
@@ -198,8 +198,8 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 	return started, nil
 }
 
-func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *batch.Finder, found *batch.Found) error {
-	started, err := startedOrders(c, found)
+func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batch.Finder, found *batch.Found) error {
+	started, err := startedOrders(c.Call, found)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release"
@@ -81,7 +82,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 }
 
 // publish is fleet run --release.
-func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *ordering.Client, selection *fanout.Selection, job batch.Job) error {
+func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ordering.Client, selection *fanout.Selection, job batch.Job) error {
 	draft, err := opts.draft(selection)
 	if err != nil {
 		return err
@@ -98,11 +99,11 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 	if err != nil {
 		return err
 	}
-	releasing.Show(c, plan)
+	releasing.Show(c.Call, plan)
 	if selection.DryRun {
 		return endDryRun(ctx, c, selection, plan)
 	}
-	sent, err := releasing.Apply(ctx, c, plan, opts.release.yes)
+	sent, err := releasing.Apply(ctx, c.Call, plan, opts.release.yes)
 	if err != nil {
 		return err
 	}
@@ -110,7 +111,7 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 }
 
 // endDryRun gives a script one result for each selected machine, as the dry run of any fleet run does. A person has read the plan.
-func endDryRun(ctx context.Context, c *command.Call, selection *fanout.Selection, plan *release.Plan) error {
+func endDryRun(ctx context.Context, c *factory.Call, selection *fanout.Selection, plan *release.Plan) error {
 	if command.IsTerminal(c.Stdout) && !c.WantsJSON() {
 		c.Notef("dry run, nothing was done")
 		return releasing.Foretell(plan)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -72,19 +73,19 @@ has the same exit codes.`,
 				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),
 			},
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runRetry(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runRetry(ctx, c, via, opts) }),
 	}
 }
 
-func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retryOptions) error {
+func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retryOptions) error {
 	if opts.addNew && strings.Contains(opts.order, "/") {
 		return fault.Usagef("--new needs a whole batch, not MACHINE/ID")
 	}
-	values, err := opts.values.read(c)
+	values, err := opts.values.read(c.Call)
 	if err != nil {
 		return err
 	}
-	atEnd, err := opts.values.input.WarnOfUnsent(ctx, c, nil, !strings.Contains(opts.order, "/"))
+	atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, !strings.Contains(opts.order, "/"))
 	if err != nil {
 		return err
 	}
@@ -99,22 +100,22 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 		return err
 	}
 	named.WithCancelled = opts.cancelled
-	defer noteCancelled(c, named, opts.order)
+	defer noteCancelled(c.Call, named, opts.order)
 	if about := named.Batch().About; about != nil && about.Release != nil {
-		return retryRelease(ctx, c, o, named, values, opts)
+		return retryRelease(ctx, c.Call, o, named, values, opts)
 	}
 	retry, err := o.PlanRetry(ctx, named, batch.RetryOptions{New: opts.addNew, Values: values, Window: opts.window})
 	if err != nil {
 		return err
 	}
 	for _, selector := range retry.Selectors {
-		fanout.NoteFacts(c, selector)
+		fanout.NoteFacts(c.Call, selector)
 	}
 	request := retry.Request
 	if err := opts.each.addToRetry(request.Jobs); err != nil {
 		return err
 	}
-	noteUnsure(c, retry)
+	noteUnsure(c.Call, retry)
 	if len(request.Jobs) == 0 {
 		c.Notef("fleet: nothing to retry: no machine of %s has failed", opts.order)
 		if !c.WantsJSON() {
@@ -134,7 +135,7 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 		return err
 	}
 	if !opts.wait && !c.WantsJSON() {
-		noteRetried(c, members)
+		noteRetried(c.Call, members)
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), len(request.Members) > 1 || len(members) > 1, false)
 	return o.Follow(ctx, report, request.Batch, members, !opts.wait)

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -75,7 +76,7 @@ as this command.`,
 			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return opts.run(ctx, c, via, runSpec) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, c, via, runSpec) }),
 	}
 }
 
@@ -87,26 +88,26 @@ func hiddenRunCommand(via reach.Reach) *command.Command {
 	return cmd
 }
 
-func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reach, spec fanout.Spec) error {
-	selection, err := spec.Parse(c)
+func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reach, spec fanout.Spec) error {
+	selection, err := spec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
 	if err := opts.checkSubmit(selection.Many()); err != nil {
 		return err
 	}
-	if err := cmp.Or(opts.check(), opts.release.check(), opts.checkDestination(c)); err != nil {
+	if err := cmp.Or(opts.check(), opts.release.check(), opts.checkDestination(c.Call)); err != nil {
 		return err
 	}
-	if err := fanout.CheckGroup(c, opts.group); err != nil {
+	if err := fanout.CheckGroup(c.Call, opts.group); err != nil {
 		return err
 	}
-	job, err := opts.job(c, time.Now())
+	job, err := opts.job(c.Call, time.Now())
 	if err != nil {
 		return err
 	}
 	if !selection.ReadsInput() {
-		atEnd, err := opts.values.input.WarnOfUnsent(ctx, c, nil, selection.Many() && !selection.DryRun)
+		atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, selection.Many() && !selection.DryRun)
 		if err != nil {
 			return err
 		}
@@ -153,17 +154,17 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 		return err
 	}
 	if len(opts.fetch) > 0 && !opts.to.typed && !c.WantsJSON() {
-		defer noteFetch(ctx, c, client, request.Batch)
+		defer noteFetch(ctx, c.Call, client, request.Batch)
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
 	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
 	if err != nil && !opts.detach {
-		adviseCorrectedRun(c, selection, report, request.Batch)
+		adviseCorrectedRun(c.Call, selection, report, request.Batch)
 	}
 	if !opts.to.typed {
 		return err
 	}
-	return storeAfterRun(ctx, c, client, request.Batch, members, opts.to.dir, err)
+	return storeAfterRun(ctx, c.Call, client, request.Batch, members, opts.to.dir, err)
 }
 
 // noteFetch says how to get the files of --fetch, unless no order of the batch has run or can still run.

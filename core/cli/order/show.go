@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/sudo"
@@ -31,7 +32,7 @@ The machine keeps up to 8 KiB of the command until it removes the order's output
 		Min:   1,
 		Max:   1,
 		Flags: command.JSONFlags(false).With(batchFormFlag(&asBatch)),
-		Run:   func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, via, asBatch) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, asBatch) }),
 	}
 }
 
@@ -40,7 +41,7 @@ func batchFormFlag(into *bool) command.Flag {
 	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine")
 }
 
-func runShow(ctx context.Context, c *command.Call, via reach.Reach, asBatch bool) error {
+func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool) error {
 	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
@@ -60,7 +61,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach, asBatch bool
 		if len(b.Argv) > 0 && len(records) > 0 && len(records[0].Scripts) > 0 && records[0].Scripts[0].Phase == wire.PhaseScript {
 			b.Script = string(b.Argv[0])
 		}
-		return printBatch(c, b)
+		return printBatch(c.Call, b)
 	}
 	o := found.Orders[0]
 	if len(records) > 0 {
@@ -75,12 +76,12 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach, asBatch bool
 			c.Notef("cannot ask the machine for the command of the order: %s", err)
 		}
 	}
-	return printOrder(c, o)
+	return printOrder(c.Call, o)
 }
 
 // readCommandOverSSH asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
 // is short, because the machine may be offline.
-func readCommandOverSSH(ctx context.Context, c *command.Call, via reach.Reach, o *wire.OrderRecord) error {
+func readCommandOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, o *wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	m, err := via.Find(ctx, c, o.Machine)

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -57,13 +58,13 @@ command, or 255 if it did not run or fleet itself failed.`,
 			command.Flags{command.Bool(&opts.wait, "wait", "wait until the command has ended")},
 			orderSubmitSpec.Flags(),
 		),
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			spec := orderSubmitSpec
 			if opts.wait {
 				spec.FailureExit = fault.ExecFailure
 			}
 			return opts.ownFailure(opts.run(ctx, c, via, spec))
-		},
+		}),
 	}
 }
 

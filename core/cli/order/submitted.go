@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
@@ -31,7 +32,7 @@ type submitted struct {
 }
 
 // submitAndList submits a batch, and prints one result for each machine. With "wait", a result is the end of the order.
-func submitAndList(ctx context.Context, c *command.Call, client *ordering.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
+func submitAndList(ctx context.Context, c *factory.Call, client *ordering.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
 	plan, err := client.Prepare(ctx, request)
 	if err != nil {
 		return err
@@ -50,7 +51,7 @@ func submitAndList(ctx context.Context, c *command.Call, client *ordering.Client
 	}
 	if wait && len(orders) > 0 {
 		defer client.TryToFree(ctx, request.Batch)
-		stop := s.await(ctx, follow.New(c, client.Results, orders))
+		stop := s.await(ctx, follow.New(c.Call, client.Results, orders))
 		defer stop()
 	}
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
@@ -103,13 +104,13 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 	err := e.Err
 	if err == nil && s.ended != nil {
 		if !s.many && !at.WantsJSON() {
-			if err := done.Show(at.Call); err != nil {
+			if err := done.Show(at.Call.Call); err != nil {
 				return done, err
 			}
 			done.Printed = true
 		}
 		done.Exit, err = s.exit(ctx, &o)
-		follow.NotePhases(at.Call, o)
+		follow.NotePhases(at.Call.Call, o)
 	}
 	o.Schema = wire.SchemaOrder
 	done.Document = o

@@ -35,10 +35,10 @@ The exit code is 255 if fleet itself failed. An interrupt ends only this command
 		Flags: append(command.JSONFlags(true), batchFormFlag(&opts.asBatch),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
 		Positional: []*string{&opts.order},
-		Run:        opts.run}
+		Run:        factory.Run(opts.run)}
 }
 
-func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	found.AsBatch = opts.asBatch
 	if found.Single() {
-		return opts.waitForOrder(ctx, c, finder, found.Orders[0])
+		return opts.waitForOrder(ctx, c.Call, finder, found.Orders[0])
 	}
 	members := make([]batch.Member, len(found.Orders))
 	for i, o := range found.Orders {
@@ -62,7 +62,7 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, AsBatch: opts.asBatch, Limit: opts.timeout}
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
 		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
-			adviseCorrection(c, report, found.Name)
+			adviseCorrection(c.Call, report, found.Name)
 		}
 		return err
 	}
@@ -107,17 +107,17 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 
 // tryToFree frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
 // need credentials.
-func tryToFree(ctx context.Context, c *command.Call, finder *batch.Finder, id string) {
-	chosen, err := factory.Of(c).DepotPlace()
+func tryToFree(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
+	chosen, err := c.Factory.DepotPlace()
 	if err != nil || chosen == nil || chosen.Bucket != "" {
 		return
 	}
-	d, err := factory.Of(c).DepotAt(*chosen)
+	d, err := c.Factory.DepotAt(*chosen)
 	if err == nil {
 		defer d.Close()
 		err = finder.FreeFiles(ctx, d, id)
 	}
 	if err != nil {
-		cmdflags.Verbosef(c, "cannot free files in the depot: %v", err)
+		cmdflags.Verbosef(c.Call, "cannot free files in the depot: %v", err)
 	}
 }

@@ -40,10 +40,10 @@ type Login struct {
 }
 
 // Reopen logs in with the invitation of a restored server, and brings that server up to date. It prints only notes.
-type Reopen func(context.Context, *command.Call, *Login) (*wire.Whoami, error)
+type Reopen func(context.Context, *factory.Call, *Login) (*wire.Whoami, error)
 
 // FinishReplacement removes the old key after a login with the invitation of fleet team replace-key. It prints only notes.
-type FinishReplacement func(ctx context.Context, c *command.Call, old string) error
+type FinishReplacement func(ctx context.Context, c *factory.Call, old string) error
 
 func loginCommand(reopen Reopen, finish FinishReplacement) *command.Command {
 	opts := new(Login)
@@ -84,12 +84,12 @@ The login session ends after 12 hours.`,
 			command.String(&opts.Risks, "accept-risk", "", "open a restored server despite the `RISKS` that fleet has named"),
 		),
 		Light: true,
-		Run:   func(ctx context.Context, c *command.Call) error { return opts.run(ctx, c, reopen, finish) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, c, reopen, finish) }),
 	}
 }
 
-func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen, finish FinishReplacement) error {
-	invite, err := opts.Invitation(c)
+func (opts *Login) run(ctx context.Context, c *factory.Call, reopen Reopen, finish FinishReplacement) error {
+	invite, err := opts.Invitation(c.Call)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen, fini
 		return err
 	}
 	if !c.WantsJSON() {
-		printLogin(c, me)
+		printLogin(c.Call, me)
 	}
 	if invitedTo != nil {
 		err = opts.joinTeam(ctx, c, url, invitedTo)
@@ -127,11 +127,11 @@ func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen, fini
 	if err := c.Show(me, err, nil); err != nil || invite.Replaces == "" {
 		return err
 	}
-	factory.Of(c).SelectPlane(url)
+	c.Factory.SelectPlane(url)
 	return finish(ctx, c, invite.Replaces)
 }
 
-func (opts *Login) runRestored(ctx context.Context, c *command.Call, reopen Reopen) error {
+func (opts *Login) runRestored(ctx context.Context, c *factory.Call, reopen Reopen) error {
 	if opts.url != "" || opts.newTeam != "" {
 		return fault.Usagef("the invitation of a restore takes neither a URL nor --new-team")
 	}
@@ -142,7 +142,7 @@ func (opts *Login) runRestored(ctx context.Context, c *command.Call, reopen Reop
 	if c.WantsJSON() {
 		return c.Print(me)
 	}
-	printLogin(c, me)
+	printLogin(c.Call, me)
 	return nil
 }
 
@@ -151,12 +151,12 @@ func printLogin(c *command.Call, me *wire.Whoami) {
 }
 
 // LogIn starts a login session at a plane, and stores it.
-func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wire.Whoami, error) {
-	known, err := factory.Of(c).Dirs.OpenPlane(url)
+func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wire.Whoami, error) {
+	known, err := c.Factory.Dirs.OpenPlane(url)
 	if err != nil && !errors.Is(err, operator.ErrNoPlane) {
 		return nil, err
 	}
-	invite, err := opts.Invitation(c)
+	invite, err := opts.Invitation(c.Call)
 	if err != nil {
 		return nil, err
 	}
@@ -164,25 +164,25 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		return nil, fault.Usagef("the invitation is for %s, not for %s", s.Plane, url)
 	}
 	roots := planeclient.SystemRoots
-	switch pin := cmdflags.GlobalsOf(c).CAPin; {
+	switch pin := cmdflags.GlobalsOf(c.Call).CAPin; {
 	case opts.Pin != "":
 		if roots, err = operator.RootsOfPin(ctx, url, opts.Pin); err != nil {
 			return nil, err
 		}
-	case invite.Servers != nil && !cmdflags.GlobalsOf(c).CAPinTyped:
+	case invite.Servers != nil && !cmdflags.GlobalsOf(c.Call).CAPinTyped:
 		if roots, err = operator.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
 			return nil, opts.explainAtSetup(err, invite.Servers)
 		}
-	case pin != "" && (known == nil || cmdflags.GlobalsOf(c).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
+	case pin != "" && (known == nil || cmdflags.GlobalsOf(c.Call).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
 		if roots, err = operator.RootsOfPin(ctx, url, pin); err != nil {
 			return nil, err
 		}
 	case known != nil:
 		roots = known.RootsPEM()
 	}
-	key, done, err := opts.keySource(c).Open(c, known)
+	key, done, err := opts.keySource(c).Open(c.Call, known)
 	if errors.Is(err, keyring.ErrNoKey) && invite.Servers != nil {
-		key, done, err = createKey(c)
+		key, done, err = createKey(c.Call)
 	}
 	if err != nil {
 		return nil, err
@@ -206,7 +206,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	err = keyring.NameRefused(err, key.PublicKey(), invite.SSHKeys)
 	fp := ssh.FingerprintSHA256(key.PublicKey())
 	if fault.CodeOf(err) == wire.CodeUnauthorized && invite.Secret.Reveal() == "" {
-		return nil, factory.Of(c).ExplainLimitedKey(url, fp, err)
+		return nil, c.Factory.ExplainLimitedKey(url, fp, err)
 	}
 	if err != nil {
 		return nil, opts.explainAtSetup(err, invite.Servers)
@@ -215,7 +215,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		// Warn if the account has changed: anybody can add someone else's public key to their own account.
 		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Login().Person())
 	}
-	saved, err := factory.Of(c).Dirs.SaveLogin(ctx, url, roots, fp, answer)
+	saved, err := c.Factory.Dirs.SaveLogin(ctx, url, roots, fp, answer)
 	if err != nil {
 		return nil, err
 	}
@@ -233,13 +233,13 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 			return nil, err
 		}
 	}
-	nameNewKeys(ctx, c, client.As(secret.Of(answer.Token)), answer.Person, fp)
+	nameNewKeys(ctx, c.Call, client.As(secret.Of(answer.Token)), answer.Person, fp)
 	return &wire.Whoami{Schema: wire.SchemaWhoami, Plane: url, Kind: "person", Name: answer.Person, Role: answer.Role, Key: fp, ExpiresAt: &answer.ExpiresAt}, nil
 }
 
 // keySource returns the key of the login. The invitation must have been read.
-func (opts *Login) keySource(c *command.Call) *keyring.Source {
-	switch who := factory.Of(c).Identity; {
+func (opts *Login) keySource(c *factory.Call) *keyring.Source {
+	switch who := c.Factory.Identity; {
 	case opts.key != nil:
 	case who.Job != nil && opts.KeyFile == "":
 		opts.key = who.JobKey()
@@ -266,12 +266,12 @@ func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Clien
 }
 
 // planeURL returns the URL of the plane to log in to.
-func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (string, error) {
-	dirs := factory.Of(c).Dirs
+func (opts *Login) planeURL(c *factory.Call, invited *invitation.Servers) (string, error) {
+	dirs := c.Factory.Dirs
 	given := dirs.ResolvePlane(opts.url)
-	selected := dirs.ResolvePlane(cmdflags.GlobalsOf(c).Plane)
+	selected := dirs.ResolvePlane(cmdflags.GlobalsOf(c.Call).Plane)
 	switch {
-	case given != "" && selected != "" && cmdflags.GlobalsOf(c).PlaneGiven:
+	case given != "" && selected != "" && cmdflags.GlobalsOf(c.Call).PlaneGiven:
 		a, err := operator.NormalURL(given)
 		if err != nil {
 			return "", err
@@ -282,12 +282,12 @@ func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (strin
 		return a, nil
 	case given != "":
 		return operator.NormalURL(given)
-	case invited != nil && !cmdflags.GlobalsOf(c).PlaneGiven:
+	case invited != nil && !cmdflags.GlobalsOf(c.Call).PlaneGiven:
 		return invited.Plane, nil
 	case selected != "":
 		return operator.NormalURL(selected)
 	}
-	p, err := factory.Of(c).Dirs.OpenPlane("")
+	p, err := c.Factory.Dirs.OpenPlane("")
 	if errors.Is(err, operator.ErrNoPlane) && opts.invite.TeamPin != "" {
 		return "", fault.Usagef("the team of this invitation keeps its directory in git").
 			WithHint("check it out as ./team, and run: fleet team use team --invite-file %s", command.Quote(opts.InviteFile))

@@ -30,14 +30,14 @@ const offeredTeamDir = "fleet-team"
 
 // FirstLogin takes all four steps with the invitation of planed setup, and asks nothing. keyFile is the value of --key,
 // and renew is the command that writes a new invitation on the server.
-func FirstLogin(ctx context.Context, c *command.Call, invite invitation.Invitation, keyFile, renew string) error {
+func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, keyFile, renew string) error {
 	opts := &Login{KeyFile: keyFile, invite: invite, wantsTeam: true, renew: renew}
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
 	if err != nil {
 		return err
 	}
 	if !c.WantsJSON() {
-		printLogin(c, me)
+		printLogin(c.Call, me)
 	}
 	return opts.prepareComputer(ctx, c, invite.Servers.Plane, invite.Servers)
 }
@@ -71,8 +71,8 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 }
 
 // prepareComputer follows a login. It chooses the depot of an invitation, if "invited" is not nil, and starts a team.
-func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url string, invited *invitation.Servers) error {
-	f := factory.Of(c)
+func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url string, invited *invitation.Servers) error {
+	f := c.Factory
 	f.SelectPlane(url)
 	p, err := f.Plane()
 	if err != nil {
@@ -87,12 +87,12 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 	if dir == "" || err != nil {
 		return err
 	}
-	quiet := *c // the lines below replace the notes about each entry
+	quiet := *c.Call // the lines below replace the notes about each entry
 	quiet.JSON = true
-	if err := team.StartOrResume(ctx, factory.TeamSession(&quiet, p, ""), dir); err != nil || c.WantsJSON() {
+	if err := team.StartOrResume(ctx, factory.TeamSession(factory.CallOf(&quiet), p, ""), dir); err != nil || c.WantsJSON() {
 		return err
 	}
-	state, err := factory.Of(c).Dirs.State()
+	state, err := c.Factory.Dirs.State()
 	if err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 	return nil
 }
 
-func (opts *Login) useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *invitation.Servers) error {
-	earlier, _ := factory.Of(c).Dirs.Depot() // the new choice replaces a damaged one
+func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *operator.Plane, invited *invitation.Servers) error {
+	earlier, _ := c.Factory.Dirs.Depot() // the new choice replaces a damaged one
 	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
 	switch {
 	case err != nil:
@@ -123,10 +123,10 @@ func (opts *Login) useDepot(ctx context.Context, c *command.Call, p *operator.Pl
 }
 
 // teamToStart returns the directory of --new-team, or the one that the person agrees to, or "".
-func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator.Plane) (string, error) {
+func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *operator.Plane) (string, error) {
 	switch v := p.Team(); {
 	case opts.newTeam != "":
-		return cmdflags.TeamDir(c, opts.newTeam)
+		return cmdflags.TeamDir(c.Call, opts.newTeam)
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
 	case v == nil && opts.wantsTeam:
@@ -134,7 +134,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 	case v != nil || c.WantsJSON():
 		return "", nil
 	}
-	if _, client, err := factory.Of(c).Connect(); err == nil && team.MachinesHaveTeam(ctx, client) {
+	if _, client, err := c.Factory.Connect(); err == nil && team.MachinesHaveTeam(ctx, client) {
 		c.Notef("The machines already obey a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}
@@ -152,12 +152,12 @@ func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator
 	return "", nil
 }
 
-func usualTeamDir(c *command.Call, p *operator.Plane) (string, error) {
+func usualTeamDir(c *factory.Call, p *operator.Plane) (string, error) {
 	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))
 	if err != nil {
 		return "", err
 	}
-	if team.IsOfOtherPlane(factory.Of(c).Dirs, p, dir) {
+	if team.IsOfOtherPlane(c.Factory.Dirs, p, dir) {
 		dir = p.TeamDirBeside(dir)
 	}
 	return dir, nil

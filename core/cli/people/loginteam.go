@@ -21,14 +21,14 @@ import (
 )
 
 // FetchDirectory gets the directory of an invitation that names one into "dir".
-func (opts *Login) FetchDirectory(ctx context.Context, c *command.Call, dir string) error {
-	known, _ := factory.Of(c).Dirs.OpenPlane("") // it only helps to choose among several keys
-	signer, done, err := opts.keySource(c).Open(c, known)
+func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir string) error {
+	known, _ := c.Factory.Dirs.OpenPlane("") // it only helps to choose among several keys
+	signer, done, err := opts.keySource(c).Open(c.Call, known)
 	if err != nil {
 		return err
 	}
 	defer done()
-	s := team.Session{Printer: c, Dirs: factory.Of(c).Dirs, Key: chosenKey{signer, c}, DepotClient: factory.Of(c).DepotClient}
+	s := team.Session{Printer: c, Dirs: c.Factory.Dirs, Key: chosenKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
 	return keyring.NameRefused(team.FetchInvited(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
@@ -49,13 +49,13 @@ func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
 }
 
 // confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
-func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*teamdir.Accepted, error) {
-	dirs := factory.Of(c).Dirs
+func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
+	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
 	if opts.newTeam != "" {
 		return nil, fault.Usagef("--new-team cannot be used with the invitation of a team")
 	}
-	if err := cmdflags.GlobalsOf(c).CheckTeamPin(); err != nil {
+	if err := cmdflags.GlobalsOf(c.Call).CheckTeamPin(); err != nil {
 		return nil, err
 	}
 	dir, err := dirs.TeamCopy(id)
@@ -65,7 +65,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*te
 	if err := opts.FetchDirectory(ctx, c, dir); err != nil {
 		return nil, err
 	}
-	accepted, err := team.Accept(ctx, dirs, id, dir, cmp.Or(cmdflags.GlobalsOf(c).TeamPin, string(opts.invite.TeamPin)))
+	accepted, err := team.Accept(ctx, dirs, id, dir, cmp.Or(cmdflags.GlobalsOf(c.Call).TeamPin, string(opts.invite.TeamPin)))
 	if err != nil {
 		return nil, err
 	}
@@ -80,13 +80,13 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*te
 }
 
 // joinTeam follows the login with a team's invitation. The key of --key also serves for the team's links.
-func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, accepted *teamdir.Accepted) error {
+func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, accepted *teamdir.Accepted) error {
 	v := &accepted.View
-	p, err := factory.Of(c).Dirs.OpenPlane(url)
+	p, err := c.Factory.Dirs.OpenPlane(url)
 	if err != nil {
 		return err
 	}
-	err = factory.Of(c).ChooseTeam(p, v, func(choice *operator.TeamChoice) {
+	err = c.Factory.ChooseTeam(p, v, func(choice *operator.TeamChoice) {
 		choice.Dir = v.Dir
 		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()
@@ -110,11 +110,11 @@ func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, ac
 }
 
 // hasBegunReplacement reports whether an interrupted login has used the invitation, and has yet to remove the old key.
-func hasBegunReplacement(c *command.Call, invite invitation.Invitation) bool {
+func hasBegunReplacement(c *factory.Call, invite invitation.Invitation) bool {
 	if invite.Replaces == "" {
 		return false
 	}
-	f := factory.Of(c)
+	f := c.Factory
 	p, err := f.Plane()
 	if err != nil || p.Login().KeyReplacedBy(p.Login().Key()) != invite.Replaces {
 		return false

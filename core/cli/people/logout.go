@@ -18,15 +18,15 @@ func logoutCommand() *command.Command {
 		Help: `fleet ends all login sessions that this computer has opened at the plane, and their browser
 sessions. If the plane does not confirm this, the command fails. fleet then uses the sessions
 for nothing but the next fleet logout.`,
-		Run: runLogout,
+		Run: factory.Run(runLogout),
 	})
 }
 
-func runLogout(ctx context.Context, c *command.Call) error {
-	if factory.Of(c).Identity.HasToken() {
+func runLogout(ctx context.Context, c *factory.Call) error {
+	if c.Factory.Identity.HasToken() {
 		return fault.Usagef("--token-file selects an automation token, not a login session").WithHint("fleet token rm removes a token")
 	}
-	plane, err := factory.Of(c).Plane()
+	plane, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func runLogout(ctx context.Context, c *command.Call) error {
 }
 
 // closeSharedConnections closes any shared SSH connections to the given plane's machines.
-func closeSharedConnections(ctx context.Context, c *command.Call, plane string) error {
+func closeSharedConnections(ctx context.Context, c *factory.Call, plane string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	o, err := mux.OptionsOf(c)

@@ -39,7 +39,7 @@ func personAddCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonAdd(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonAdd(ctx, c, opts) }),
 	})
 }
 
@@ -53,11 +53,11 @@ func (o personAddOptions) check(c *command.Call) error {
 	return o.out.check(c)
 }
 
-func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) error {
-	if err := opts.check(c); err != nil {
+func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) error {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	if err != nil {
 		return err
 	}
-	if err := opts.out.write(c, invited.Invitation); err != nil {
+	if err := opts.out.write(c.Call, invited.Invitation); err != nil {
 		return err
 	}
 	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Shown())

@@ -35,19 +35,19 @@ func personKeyAddCommand() *command.Command {
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.name, &opts.file},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonKeyAdd(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyAdd(ctx, c, opts) }),
 	}
 }
 
-func runPersonKeyAdd(ctx context.Context, c *command.Call, opts personKeyAddOptions) error {
+func runPersonKeyAdd(ctx context.Context, c *factory.Call, opts personKeyAddOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	key, err := readPublicKey(c, opts.file)
+	key, err := readPublicKey(c.Call, opts.file)
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func runPersonKeyAdd(ctx context.Context, c *command.Call, opts personKeyAddOpti
 	if err != nil {
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
-	return printPersonChange(c, change)
+	return printPersonChange(c.Call, change)
 }
 
 func readPublicKey(c *command.Call, file string) (string, error) {

@@ -22,15 +22,15 @@ func personKeyLsCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonKeyLs(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyLs(ctx, c, opts) }),
 	}
 }
 
-func runPersonKeyLs(ctx context.Context, c *command.Call, opts personOptions) error {
+func runPersonKeyLs(ctx context.Context, c *factory.Call, opts personOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -40,9 +40,9 @@ func runPersonKeyLs(ctx context.Context, c *command.Call, opts personOptions) er
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c, person, person.Keys)
+		return command.PrintList(c.Call, person, person.Keys)
 	}
-	return keyGrid(person.Keys, time.Now()).Write(screen.Of(c))
+	return keyGrid(person.Keys, time.Now()).Write(screen.Of(c.Call))
 }
 
 func keyGrid(list []wire.PersonKey, now time.Time) *screen.Grid {

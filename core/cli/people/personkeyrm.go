@@ -21,7 +21,7 @@ func personKeyRmCommand() *command.Command {
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.name, &opts.fingerprint},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonKeyRm(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyRm(ctx, c, opts) }),
 	}
 }
 
@@ -32,11 +32,11 @@ func (o personKeyRmOptions) check() error {
 	return checkFingerprint(o.fingerprint, o.name)
 }
 
-func runPersonKeyRm(ctx context.Context, c *command.Call, opts personKeyRmOptions) error {
+func runPersonKeyRm(ctx context.Context, c *factory.Call, opts personKeyRmOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -45,5 +45,5 @@ func runPersonKeyRm(ctx context.Context, c *command.Call, opts personKeyRmOption
 	if err != nil {
 		return err
 	}
-	return printPersonChange(c, change)
+	return printPersonChange(c.Call, change)
 }

@@ -21,15 +21,15 @@ can log in again and need new tokens.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonLock(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonLock(ctx, c, opts) }),
 	}
 }
 
-func runPersonLock(ctx context.Context, c *command.Call, opts personOptions) error {
+func runPersonLock(ctx context.Context, c *factory.Call, opts personOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -38,5 +38,5 @@ func runPersonLock(ctx context.Context, c *command.Call, opts personOptions) err
 	if err != nil {
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
-	return printPersonChange(c, change)
+	return printPersonChange(c.Call, change)
 }

@@ -17,12 +17,12 @@ func personLsCommand() *command.Command {
 		Name:    "ls",
 		Summary: "list persons and open invitations",
 		Flags:   command.ListFlags(),
-		Run:     runPersonLs,
+		Run:     factory.Run(runPersonLs),
 	}
 }
 
-func runPersonLs(ctx context.Context, c *command.Call) error {
-	_, client, err := factory.Of(c).Connect()
+func runPersonLs(ctx context.Context, c *factory.Call) error {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -32,13 +32,13 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c, list, list.Persons)
+		return command.PrintList(c.Call, list, list.Persons)
 	}
 	me, err := client.Whoami(ctx)
 	if err != nil {
 		return err
 	}
-	if err := personGrid(list.Persons, me, time.Now()).Write(screen.Of(c)); err != nil {
+	if err := personGrid(list.Persons, me, time.Now()).Write(screen.Of(c.Call)); err != nil {
 		return err
 	}
 	for _, i := range list.Invitations {

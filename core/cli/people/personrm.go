@@ -19,15 +19,15 @@ func personRmCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonRm(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonRm(ctx, c, opts) }),
 	}
 }
 
-func runPersonRm(ctx context.Context, c *command.Call, opts personOptions) error {
+func runPersonRm(ctx context.Context, c *factory.Call, opts personOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -36,5 +36,5 @@ func runPersonRm(ctx context.Context, c *command.Call, opts personOptions) error
 	if err != nil {
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
-	return printPersonChange(c, change)
+	return printPersonChange(c.Call, change)
 }

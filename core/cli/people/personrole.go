@@ -27,18 +27,18 @@ Their machines, their orders and their SSH access stay.`,
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.name, &opts.role},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonRole(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonRole(ctx, c, opts) }),
 	}
 }
 
-func runPersonRole(ctx context.Context, c *command.Call, opts personRoleOptions) error {
+func runPersonRole(ctx context.Context, c *factory.Call, opts personRoleOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
 	if !wire.IsRole(opts.role) {
 		return fault.Usagef("the role must be member, operator or owner, not %q", opts.role)
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -47,5 +47,5 @@ func runPersonRole(ctx context.Context, c *command.Call, opts personRoleOptions)
 	if err != nil {
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
-	return printPersonChange(c, change)
+	return printPersonChange(c.Call, change)
 }

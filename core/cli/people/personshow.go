@@ -23,15 +23,15 @@ func personShowCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonShow(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonShow(ctx, c, opts) }),
 	}
 }
 
-func runPersonShow(ctx context.Context, c *command.Call, opts personOptions) error {
+func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

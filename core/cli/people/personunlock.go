@@ -39,7 +39,7 @@ created after that time, and their open invitations.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runPersonUnlock(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonUnlock(ctx, c, opts) }),
 	}
 }
 
@@ -63,12 +63,12 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 	return since, nil
 }
 
-func runPersonUnlock(ctx context.Context, c *command.Call, opts personUnlockOptions) error {
+func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOptions) error {
 	since, err := opts.check(time.Now())
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -81,11 +81,11 @@ func runPersonUnlock(ctx context.Context, c *command.Call, opts personUnlockOpti
 	if err != nil {
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
-	if err := printPersonChange(c, change); err != nil {
+	if err := printPersonChange(c.Call, change); err != nil {
 		return err
 	}
 	if !c.WantsJSON() {
-		showKeysLeft(c, opts.name, before, change.Keys)
+		showKeysLeft(c.Call, opts.name, before, change.Keys)
 	}
 	return nil
 }

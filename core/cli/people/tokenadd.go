@@ -38,7 +38,7 @@ func tokenAddCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runTokenAdd(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runTokenAdd(ctx, c, opts) }),
 	}
 }
 
@@ -67,11 +67,11 @@ func (o tokenAddOptions) check(c *command.Call) error {
 	return o.out.check(c)
 }
 
-func runTokenAdd(ctx context.Context, c *command.Call, opts tokenAddOptions) error {
-	if err := opts.check(c); err != nil {
+func runTokenAdd(ctx context.Context, c *factory.Call, opts tokenAddOptions) error {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func runTokenAdd(ctx context.Context, c *command.Call, opts tokenAddOptions) err
 	if err != nil {
 		return err
 	}
-	if err := opts.out.write(c, created.Secret); err != nil {
+	if err := opts.out.write(c.Call, created.Secret); err != nil {
 		// Delete the token, which is useless without its secret.
 		_, notDeleted := client.DeleteToken(context.WithoutCancel(ctx), created.Name)
 		return errors.Join(err, notDeleted)

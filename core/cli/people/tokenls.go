@@ -13,11 +13,11 @@ import (
 )
 
 func tokenLsCommand() *command.Command {
-	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.ListFlags(), Run: runTokenLs}
+	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.ListFlags(), Run: factory.Run(runTokenLs)}
 }
 
-func runTokenLs(ctx context.Context, c *command.Call) error {
-	_, client, err := factory.Of(c).Connect()
+func runTokenLs(ctx context.Context, c *factory.Call) error {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -30,13 +30,13 @@ func runTokenLs(ctx context.Context, c *command.Call) error {
 		list.Tokens = []wire.Token{}
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c, list, list.Tokens)
+		return command.PrintList(c.Call, list, list.Tokens)
 	}
 	if len(list.Tokens) == 0 {
 		c.Notef("no tokens")
 		return nil
 	}
-	return tokenGrid(list.Tokens, time.Now()).Write(screen.Of(c))
+	return tokenGrid(list.Tokens, time.Now()).Write(screen.Of(c.Call))
 }
 
 func tokenGrid(list []wire.Token, now time.Time) *screen.Grid {

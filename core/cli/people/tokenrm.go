@@ -20,15 +20,15 @@ func tokenRmCommand() *command.Command {
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
-		Run:        func(ctx context.Context, c *command.Call) error { return runTokenRm(ctx, c, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runTokenRm(ctx, c, opts) }),
 	})
 }
 
-func runTokenRm(ctx context.Context, c *command.Call, opts tokenRmOptions) error {
+func runTokenRm(ctx context.Context, c *factory.Call, opts tokenRmOptions) error {
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -34,12 +34,12 @@ share it. The pages show machines, orders, the audit log and persons. You can al
 machine there. On a terminal, fleet shows the link as a QR code too.`,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code"),
 			command.String(&opts.pagesURL, "pages-url", "", "use `URL` for the link, if the plane has this second name for its pages").Env("FLEET_PAGES_URL")),
-		Run: func(ctx context.Context, c *command.Call) error { return runWeb(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWeb(ctx, c, opts) }),
 	}
 }
 
-func runWeb(ctx context.Context, c *command.Call, opts webOptions) error {
-	plane, client, err := factory.Of(c).Connect()
+func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

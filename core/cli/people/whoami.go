@@ -25,12 +25,12 @@ func whoamiCommand() *command.Command {
 		Summary: "show who you are at the plane",
 		Help:    "Standard error names your key, and says where the identity and the key come from. It also lists the other planes that this computer knows.",
 		Flags:   command.JSONFlags(false),
-		Run:     runWhoami,
+		Run:     factory.Run(runWhoami),
 	}
 }
 
-func runWhoami(ctx context.Context, c *command.Call) error {
-	f := factory.Of(c)
+func runWhoami(ctx context.Context, c *factory.Call) error {
+	f := c.Factory
 	p, client, err := f.Connect()
 	if err != nil {
 		return err

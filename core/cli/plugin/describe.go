@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -17,11 +18,11 @@ func describeCommand(b env.Build) *command.Command {
 		Min:     1,
 		Max:     1,
 		Flags:   command.JSONFlags(false),
-		Run:     env.With(b, runDescribe),
+		Run:     factory.Run(env.With(b, runDescribe)),
 	}
 }
 
-func runDescribe(ctx context.Context, e *env.Env, c *command.Call) error {
+func runDescribe(ctx context.Context, e *env.Env, c *factory.Call) error {
 	path, found, err := pluginPath(e, c.Arg(0))
 	if err != nil {
 		return err

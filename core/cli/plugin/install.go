@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type installOptions struct {
@@ -30,11 +31,11 @@ must run on this computer. Give all builds at once, because they replace the for
 		Min:   1,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this computer; needs root")),
-		Run:   func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
-func (opts *installOptions) run(ctx context.Context, b env.Build, c *command.Call) error {
+func (opts *installOptions) run(ctx context.Context, b env.Build, c *factory.Call) error {
 	plugins, err := catalogToChange(b, c, opts.system)
 	if err != nil {
 		return err
@@ -51,7 +52,7 @@ func (opts *installOptions) run(ctx context.Context, b env.Build, c *command.Cal
 			return err
 		}
 		doc.Plugins = append(doc.Plugins, p)
-		if err := printInstalled(c, p); err != nil {
+		if err := printInstalled(c.Call, p); err != nil {
 			return err
 		}
 	}

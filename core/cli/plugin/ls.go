@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func listCommand(b env.Build) *command.Command {
@@ -15,17 +16,17 @@ func listCommand(b env.Build) *command.Command {
 		Name:    "ls",
 		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
 		Flags:   command.ListFlags(),
-		Run:     env.With(b, runList),
+		Run:     factory.Run(env.With(b, runList)),
 	}
 }
 
-func runList(_ context.Context, e *env.Env, c *command.Call) error {
+func runList(_ context.Context, e *env.Env, c *factory.Call) error {
 	doc, err := e.Catalog.List()
 	if err != nil {
 		return fmt.Errorf("cannot list plugins: %w", err)
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c, doc, doc.Plugins)
+		return command.PrintList(c.Call, doc, doc.Plugins)
 	}
 	rows := [][]string{{"PATH", "STATE", "WHY"}}
 	version := map[string]string{}

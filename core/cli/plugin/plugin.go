@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // Command returns fleet plugin.
@@ -44,7 +45,7 @@ PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 const systemFlag = "system"
 
 // catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
-func catalogToChange(b env.Build, c *command.Call, system bool) (*plugin.Catalog, error) {
+func catalogToChange(b env.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
 	if !system {
 		e, err := env.New(b, c)
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 type removeOptions struct {
@@ -22,11 +23,11 @@ func removeCommand(b env.Build) *command.Command {
 		Max:        1,
 		Positional: []*string{&opts.plugin},
 		Flags:      command.Flags{command.Bool(&opts.system, systemFlag, "remove a plugin that is installed for all users; needs root")},
-		Run:        func(_ context.Context, c *command.Call) error { return opts.run(b, c) },
+		Run:        factory.Run(func(_ context.Context, c *factory.Call) error { return opts.run(b, c) }),
 	})
 }
 
-func (opts *removeOptions) run(b env.Build, c *command.Call) error {
+func (opts *removeOptions) run(b env.Build, c *factory.Call) error {
 	plugins, err := catalogToChange(b, c, opts.system)
 	if err != nil {
 		return err

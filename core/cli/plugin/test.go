@@ -50,17 +50,17 @@ provides the jump hosts and proxy commands for that. The transport gets the valu
 			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
 			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
 		}),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *testOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	path, _, err := pluginPath(e, opts.plugin)
 	if err != nil {
 		return err
 	}
 	o := install.Options{Host: opts.host, SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
-	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
+	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
 	if err := env.CheckScope(o.Scope); err != nil {
@@ -109,10 +109,10 @@ func testThere(ctx context.Context, e *env.Env, path string, o install.Options, 
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
-	show := env.ShowProgress(e.Call, in)
+	show := env.ShowProgress(e.Call.Call, in)
 	defer show.Done()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		in.Ask = show.Ask(e.Call)
+		in.Ask = show.Ask(e.Call.Call)
 	}
 	t, err := in.Tryout(ctx, o)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -56,12 +57,12 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 			windowFlag(&opts.window),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: func(ctx context.Context, c *command.Call) error {
-			if err := cmp.Or(fanout.CheckGroup(c, opts.Group), checkWindow(opts.window)); err != nil {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), checkWindow(opts.window)); err != nil {
 				return err
 			}
-			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o opened) error { return runBack(ctx, c, o, opts) })
-		},
+			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o opened) error { return runBack(ctx, c.Call, o, opts) })
+		}),
 	}
 }
 

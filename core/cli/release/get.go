@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -38,15 +39,15 @@ fleet writes no variables and no input. The command needs a full member.`,
 			command.Bool(&opts.entries, "entries", "also write the entries of --each, which are often secrets"),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			name, version, named := strings.Cut(opts.version, "=")
 			if named && version == "" || opts.dir == "" {
 				return fault.Usagef("VERSION and DIR must not be empty")
 			}
 			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
-				return runGet(ctx, c, o.book, o.book.Release(name), version, opts)
+				return runGet(ctx, c.Call, o.book, o.book.Release(name), version, opts)
 			})
-		},
+		}),
 	}
 }
 

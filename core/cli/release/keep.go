@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -30,9 +31,9 @@ If you doubt the version, use fleet release back instead.`,
 		Max:        1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
-		Run: func(ctx context.Context, c *command.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runKeep(ctx, c, o.book, opts) })
-		},
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runKeep(ctx, c.Call, o.book, opts) })
+		}),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
@@ -48,13 +49,13 @@ A job without the team's key cannot know which version is good. It gets only the
 each machine has reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),
-		Run: func(ctx context.Context, c *command.Call) error {
-			err := withReleases(ctx, c, via, "", c.Args, func(o opened) error { return runLs(ctx, c, o) })
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			err := withReleases(ctx, c, via, "", c.Args, func(o opened) error { return runLs(ctx, c.Call, o) })
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
 			}
 			return err
-		},
+		}),
 	}
 }
 

@@ -36,18 +36,18 @@ type reportedMachine struct {
 }
 
 // lacksTeam reports whether a token or a limited key has failed to read the team's releases because it has no access to them.
-func lacksTeam(c *command.Call, err error) bool {
+func lacksTeam(c *factory.Call, err error) bool {
 	codes := []string{"no_team", "no_team_key", "no_depot", "team_not_upgraded"}
 	if !slices.Contains(codes, fault.CodeOf(err)) {
 		return false
 	}
-	p, err := factory.Of(c).Plane()
-	return factory.Of(c).Identity.HasToken() || err == nil && p.Login().HasLimitedKey()
+	p, err := c.Factory.Plane()
+	return c.Factory.Identity.HasToken() || err == nil && p.Login().HasLimitedKey()
 }
 
 // listReported prints the versions that machines have reported to the plane.
-func listReported(ctx context.Context, c *command.Call) error {
-	p, client, err := factory.Of(c).Connect()
+func listReported(ctx context.Context, c *factory.Call) error {
+	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func listReported(ctx context.Context, c *command.Call) error {
 		}
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c, reportedDoc{schemaReleases, list}, list)
+		return command.PrintList(c.Call, reportedDoc{schemaReleases, list}, list)
 	}
 	table := &screen.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
 	for _, r := range list {
@@ -70,7 +70,7 @@ func listReported(ctx context.Context, c *command.Call) error {
 			table.Add(screen.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
 		}
 	}
-	return table.Write(screen.Of(c))
+	return table.Write(screen.Of(c.Call))
 }
 
 // byRelease groups the machines by the releases with these names, or by all releases if there are no names.

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -52,8 +53,8 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 			ordering.WithEachFlag(&opts.withEach),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: func(ctx context.Context, c *command.Call) error {
-			if err := cmp.Or(fanout.CheckGroup(c, opts.Group), opts.pacing.Check()); err != nil {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), opts.pacing.Check()); err != nil {
 				return err
 			}
 			name, version, _ := strings.Cut(opts.version, "=")
@@ -61,9 +62,9 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 				return fault.Usagef("name the version as NAME=VERSION, such as till=v5")
 			}
 			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
-				return runPromote(ctx, c, o, o.book.Release(name), version, opts)
+				return runPromote(ctx, c.Call, o, o.book.Release(name), version, opts)
 			})
-		},
+		}),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -56,7 +57,7 @@ type opened struct {
 }
 
 // withReleases reads the releases with these names, or all, and calls use().
-func withReleases(ctx context.Context, c *command.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
+func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
 	return releasing.WithClient(c, via, signKey, func(client *ordering.Client) error {
 		book, err := release.Open(ctx, client.Batches, names...)
 		if err != nil {

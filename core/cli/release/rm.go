@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -53,9 +54,9 @@ installed stays. fleet does not wait for the machines.`,
 		Max:        1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
-		Run: func(ctx context.Context, c *command.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runRemove(ctx, c, o.book, opts) })
-		},
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runRemove(ctx, c.Call, o.book, opts) })
+		}),
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -79,7 +80,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			ordering.WithEachFlag(&opts.WithEach),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			opts.Each = batch.EachDir(opts.each)
 			err := opts.readAgain(c.Args)
 			if err != nil {
@@ -97,8 +98,8 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			if err := checkWindow(opts.Window); err != nil {
 				return err
 			}
-			return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return runSync(ctx, c, client, opts) })
-		},
+			return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return runSync(ctx, c.Call, client, opts) })
+		}),
 	}
 }
 

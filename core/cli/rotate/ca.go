@@ -36,18 +36,18 @@ roots of their systems verify. --to PIN moves them back.
 new pin, which fleet team use does for a team. If --timeout ends first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
 		Max:   -1,
-		Run:   func(ctx context.Context, c *command.Call) error { return runCA(ctx, c, opts) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),
 	}
 }
 
-func runCA(ctx context.Context, c *command.Call, opts signedOptions) error {
-	if err := opts.check(c, wire.MaterialTrust); err != nil {
+func runCA(ctx context.Context, c *factory.Call, opts signedOptions) error {
+	if err := opts.check(c.Call, wire.MaterialTrust); err != nil {
 		return err
 	}
 	if err := checkNewRoot(opts); err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func runCA(ctx context.Context, c *command.Call, opts signedOptions) error {
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialTrust, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)
 	mover := &signedMover{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
-	return runRollout(ctx, c, client, mover, opts.rolloutOptions)
+	return runRollout(ctx, c.Call, client, mover, opts.rolloutOptions)
 }
 
 // checkNewRoot checks that --to is a pin or an existing file. signedMover.newRoot reads the certificate later.

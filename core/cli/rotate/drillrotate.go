@@ -32,15 +32,15 @@ code is 3 if there are any, or 8 if all of them are merely away.
 The drill never locks out a machine, so it can run from cron. A second drill joins one that
 is already running.`,
 		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "end the drill after `D` at the latest"), quietFlag(&opts.quiet)),
-		Run:   func(ctx context.Context, c *command.Call) error { return runDrillRotate(ctx, c, opts) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrillRotate(ctx, c, opts) }),
 	}
 }
 
-func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOptions) error {
+func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOptions) error {
 	if opts.timeout <= 0 {
 		return fault.Usagef("--timeout must be more than 0")
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -50,12 +50,12 @@ func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOption
 	if err != nil {
 		return err
 	}
-	r, err = watchRotation(ctx, c, client, r, opts.timeout+drillBack, gateMover{})
+	r, err = watchRotation(ctx, c.Call, client, r, opts.timeout+drillBack, gateMover{})
 	if err != nil {
-		return explainTimeout(c, r, err)
+		return explainTimeout(c.Call, r, err)
 	}
 
-	if err := showRotation(c, r); err != nil {
+	if err := showRotation(c.Call, r); err != nil {
 		return err
 	}
 	switch {

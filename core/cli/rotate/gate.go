@@ -45,26 +45,26 @@ owner, or an owner's token with the scopes read and rotate.`,
 			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are not present"),
 		),
 		Max: -1,
-		Run: func(ctx context.Context, c *command.Call) error { return runGate(ctx, c, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
 	}
 }
 
-func runGate(ctx context.Context, c *command.Call, opts gateOptions) error {
-	if err := opts.check(c, wire.MaterialGate); err != nil {
+func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
+	if err := opts.check(c.Call, wire.MaterialGate); err != nil {
 		return err
 	}
 	if opts.leaveAbsent && (opts.status || opts.abort) {
 		return fault.Usagef("--leave-absent has no effect with --status or --abort")
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
 	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
-	mover := &leavingMover{call: c, client: client, leaves: func(s wire.RotationStraggler) bool {
+	mover := &leavingMover{call: c.Call, client: client, leaves: func(s wire.RotationStraggler) bool {
 		return opts.leaveAbsent && isAway(s) || files.HasJoinToken(s.Machine)
 	}}
-	return runRollout(ctx, silenced(c, opts.quiet), client, mover, opts.rolloutOptions)
+	return runRollout(ctx, silenced(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
 }
 
 // gateMover is the mover for the gate token. The plane generates the new token itself.

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -14,7 +13,7 @@ import (
 
 // warnOfJoinFiles names the images and admissions that a rotation will make outdated, and returns all that it has found.
 // The call must not be silenced. A failure does not stop the rotation, which can be urgent.
-func warnOfJoinFiles(ctx context.Context, c *command.Call, plane *operator.Plane, client *planeclient.Client, kind string, opts rolloutOptions) joinfiles.Files {
+func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *operator.Plane, client *planeclient.Client, kind string, opts rolloutOptions) joinfiles.Files {
 	if opts.status || opts.abort {
 		return joinfiles.Files{}
 	}

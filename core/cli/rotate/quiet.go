@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -22,16 +23,16 @@ func quietFlag(into *bool) command.Flag {
 }
 
 // silenced returns a call that drops all text if "quiet" is set.
-func silenced(c *command.Call, quiet bool) *command.Call {
+func silenced(c *factory.Call, quiet bool) *factory.Call {
 	if !quiet {
 		return c
 	}
-	silent := *c
+	silent := *c.Call
 	silent.Stderr = command.NewText(io.Discard)
 	if !c.WantsJSON() {
 		silent.Stdout = command.NewText(io.Discard)
 	}
-	return &silent
+	return factory.CallOf(&silent)
 }
 
 // maxSummarized is how many failures a summary describes.

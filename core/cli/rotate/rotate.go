@@ -71,7 +71,7 @@ machine that cannot rotate. A token needs the scopes read and rotate.`,
 		).With(rotateSpec.Flags()...),
 		Max:   -1,
 		Verbs: []*command.Command{gateCommand(), uRLCommand(), cACommand()},
-		Run:   func(ctx context.Context, c *command.Call) error { return runRotate(ctx, c, opts) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runRotate(ctx, c, opts) }),
 	}
 }
 
@@ -85,15 +85,15 @@ func (o rotateOptions) check() error {
 	return nil
 }
 
-func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
+func runRotate(ctx context.Context, c *factory.Call, opts rotateOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	selection, err := rotateSpec.Parse(c)
+	selection, err := rotateSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ type signedMover struct {
 	material string // wire.MaterialURL or wire.MaterialTrust
 	newValue string // the new URL or root certificate
 	opts     signedOptions
-	call     *command.Call
+	call     *factory.Call
 	plane    *operator.Plane
 	client   *planeclient.Client
 
@@ -224,7 +224,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 			s.call.Notef("the plane reports %s as its new URL; if that URL belongs to your plane, log in with fleet login %s", r.Value, command.Quote(r.Value))
 			return
 		}
-		if err := s.plane.Follow(ctx, factory.Of(s.call).Dirs, r.Value); err != nil {
+		if err := s.plane.Follow(ctx, s.call.Factory.Dirs, r.Value); err != nil {
 			s.call.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
 			return
 		}

@@ -40,7 +40,7 @@ func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 	if err != nil {
 		return err
 	}
-	signature, err := keyring.SignStatement(s.call, s.plane, s.opts.key, b)
+	signature, err := keyring.SignStatement(s.call.Call, s.plane, s.opts.key, b)
 	if f := fault.Of(err); f != nil {
 		return fault.New(f.Exit, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
 	}

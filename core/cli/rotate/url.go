@@ -32,19 +32,19 @@ which fleet team use does for a team.
 If --timeout ends first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("new `URL`, https://HOST[:PORT]")...),
 		Max:   -1,
-		Run:   func(ctx context.Context, c *command.Call) error { return runURL(ctx, c, opts) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runURL(ctx, c, opts) }),
 	}
 }
 
-func runURL(ctx context.Context, c *command.Call, opts signedOptions) error {
-	if err := opts.check(c, wire.MaterialURL); err != nil {
+func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
+	if err := opts.check(c.Call, wire.MaterialURL); err != nil {
 		return err
 	}
 	url, err := parseNewURL(opts)
 	if err != nil {
 		return err
 	}
-	plane, client, err := factory.Of(c).Connect()
+	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func runURL(ctx context.Context, c *command.Call, opts signedOptions) error {
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)
 	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: c, plane: plane, client: client}
-	return runRollout(ctx, c, client, mover, opts.rolloutOptions)
+	return runRollout(ctx, c.Call, client, mover, opts.rolloutOptions)
 }
 
 // parseNewURL returns the normalized URL that --to names, or "" without that flag.

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/workstation/attach"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -49,7 +50,7 @@ At a terminal, fleet reconnects until you stop it. A script gives up after two m
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
 		},
-		Run: func(ctx context.Context, c *command.Call) error { return runAttach(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runAttach(ctx, c, via, opts) }),
 	}
 }
 
@@ -63,8 +64,8 @@ func (opts *attachOptions) check(c *command.Call) error {
 	return opts.detachKey.Check()
 }
 
-func runAttach(ctx context.Context, c *command.Call, via reach.Reach, opts attachOptions) error {
-	if err := opts.check(c); err != nil {
+func runAttach(ctx context.Context, c *factory.Call, via reach.Reach, opts attachOptions) error {
+	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	agent, err := via.Agent(ctx, c, opts.machine)

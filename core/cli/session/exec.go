@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/attach"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/mux/quick"
 	"fleet.example/fleet/core/workstation/reach"
@@ -92,7 +93,7 @@ several machines, one document has the result and the output of each, as for fle
 			execSpec.Flags(),
 		),
 		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
-		Run: func(ctx context.Context, c *command.Call) error { return runExec(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runExec(ctx, c, via, opts) }),
 	}
 }
 
@@ -121,18 +122,18 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check(), opts.input.Check(), opts.name.check(), opts.detachKey.Check())
 }
 
-func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOptions) error {
+func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOptions) error {
 	spec := execSpec
 	spec.Streams = !opts.detach
-	selection, err := spec.Parse(c)
+	selection, err := spec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	if err := opts.check(c, selection.Many()); err != nil {
+	if err := opts.check(c.Call, selection.Many()); err != nil {
 		return err
 	}
 	selection.Group = opts.group
-	request, err := execRequest(c, opts)
+	request, err := execRequest(c.Call, opts)
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOpt
 		return err
 	}
 
-	run := &execRun{call: c, via: via, opts: opts, request: request, many: selection.Many()}
+	run := &execRun{call: c.Call, via: via, opts: opts, request: request, many: selection.Many()}
 	if opts.scriptSet {
 		if opts.script == "-" && selection.ReadsInput() {
 			return fault.Usagef("standard input cannot have both the script and the machines")
@@ -151,14 +152,14 @@ func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOpt
 		}
 	}
 	if !request.Stdin && !selection.ReadsInput() {
-		atEnd, err := opts.input.WarnOfUnsent(ctx, c, via.Behalf, len(machines) > 1 && !selection.DryRun)
+		atEnd, err := opts.input.WarnOfUnsent(ctx, c.Call, via.Behalf, len(machines) > 1 && !selection.DryRun)
 		if err != nil {
 			return err
 		}
 		defer atEnd()
 	}
 	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
-		if run.input, err = sharedInput(c); err != nil {
+		if run.input, err = sharedInput(c.Call); err != nil {
 			return err
 		}
 	}

@@ -84,7 +84,7 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 	case !agent.One.Interactive():
 		return nil, fault.Usagef("you have %d running sessions on %s, so name one", len(found), machine).WithHint("%s --running", list)
 	}
-	return chooseSession(ctx, agent.One.Call, found)
+	return chooseSession(ctx, agent.One.Call.Call, found)
 }
 
 func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.Session, error) {

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/workstation/attach"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/reach"
@@ -69,7 +70,7 @@ of browsers, are refused.`,
 			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this computer").Alias("R"),
 			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").SetAnywhere(&opts.sessionSet),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runForward(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runForward(ctx, c, via, opts) }),
 	}
 }
 
@@ -83,7 +84,7 @@ func (opts *forwardOptions) check() error {
 	return nil
 }
 
-func runForward(ctx context.Context, c *command.Call, via reach.Reach, opts forwardOptions) error {
+func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forwardOptions) error {
 	plan, err := parseForwards(c.Args[1:], opts.reverse)
 	if err != nil {
 		return err
@@ -92,7 +93,7 @@ func runForward(ctx context.Context, c *command.Call, via reach.Reach, opts forw
 		return err
 	}
 	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.target == agentTarget }) {
-		if plan.caller, err = callerToken(c); err != nil {
+		if plan.caller, err = callerToken(c.Call); err != nil {
 			return err
 		}
 	}
@@ -154,9 +155,9 @@ const (
 // or the meeting ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.One
-	f := &forwarding{call: one.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	f := &forwarding{call: one.Call.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
 	if one.Interactive() && !one.WantsJSON() {
-		f.status = attach.NewStatusLine(one.Call, f.name)
+		f.status = attach.NewStatusLine(one.Call.Call, f.name)
 		defer f.status.Status("")
 		agent.Attend(f.status)
 	}

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -38,11 +39,11 @@ func killCommand(via reach.Reach) *command.Command {
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s").SetAnywhere(&opts.signalSet),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runKill(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runKill(ctx, c, via, opts) }),
 	}
 }
 
-func runKill(ctx context.Context, c *command.Call, via reach.Reach, opts killOptions) error {
+func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOptions) error {
 	signal := cmp.Or(signalNames[opts.signal], opts.signal)
 	if err := cmp.Or(checkSignal(signal), checkSession(opts.session)); err != nil {
 		return err
@@ -69,7 +70,7 @@ func runKill(ctx context.Context, c *command.Call, via reach.Reach, opts killOpt
 	if slices.Contains(endingSignals, shortName(signal)) {
 		session = awaitEnd(ctx, agent, session)
 		if session.State == wire.SessionRunning && !c.WantsJSON() {
-			noteStillRunning(c, agent.One.Label(), session, signal)
+			noteStillRunning(c.Call, agent.One.Label(), session, signal)
 		}
 	}
 	return c.Show(agent.One.About(session), nil, nil)

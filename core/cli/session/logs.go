@@ -52,7 +52,7 @@ func logsCommand(via reach.Reach) *command.Command {
 			command.Bool(&opts.uploaded, "uploaded", "print the log that the machine uploaded last"),
 		}.With(logsSpec.Flags()...),
 		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
-		Run: func(ctx context.Context, c *command.Call) error { return runLogs(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
 	}
 }
 
@@ -78,14 +78,14 @@ func (opts *logsOptions) check() error {
 	return nil
 }
 
-func runLogs(ctx context.Context, c *command.Call, via reach.Reach, opts logsOptions) error {
+func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
 	if opts.request || opts.uploaded {
 		return logsAtPlane(ctx, c, opts)
 	}
-	selection, err := logsSpec.Parse(c)
+	selection, err := logsSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -128,16 +128,16 @@ func logOutput(one *fanout.One) io.Writer {
 }
 
 // logsAtPlane implements fleet logs --request and fleet logs --uploaded.
-func logsAtPlane(ctx context.Context, c *command.Call, opts logsOptions) error {
+func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 	spec := fanout.Spec{Does: "show its uploaded log", ReadsOnly: true, Streams: true}
 	if opts.request {
 		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait, Waits: true}
 	}
-	selection, err := spec.Parse(c)
+	selection, err := spec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	_, plane, err := factory.Of(c).Connect()
+	_, plane, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

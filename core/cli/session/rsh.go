@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -69,12 +70,12 @@ The link of the machine decides how fleet connects. fleet therefore ignores the 
 		Rest:        command.RestFollows,
 		FailureExit: fault.ExecFailure,
 		Flags:       flags,
-		Run:         func(ctx context.Context, c *command.Call) error { return runRsh(ctx, c, via, opts) },
+		Run:         factory.Run(func(ctx context.Context, c *factory.Call) error { return runRsh(ctx, c, via, opts) }),
 	}
 }
 
-func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptions) error {
-	request, users := rshRequest(c, opts)
+func runRsh(ctx context.Context, c *factory.Call, via reach.Reach, opts rshOptions) error {
+	request, users := rshRequest(c.Call, opts)
 	word := opts.destination
 	if at := strings.LastIndexByte(word, '@'); at >= 0 {
 		users = append(users, word[:at])
@@ -108,7 +109,7 @@ func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptio
 			return err
 		}
 	}
-	ctx = reach.ShowPrepare(ctx, c, agent.One, request.Workspace)
+	ctx = reach.ShowPrepare(ctx, c.Call, agent.One, request.Workspace)
 	session := newRemoteCommand(agent, request, opts.forwarding())
 	session.detachKey = opts.detachKey
 	return session.run(ctx)

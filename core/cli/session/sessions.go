@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -56,7 +57,7 @@ document. --jsonl prints the sessions of a machine, one per line, and then its r
 			command.String(&opts.since, "since", "", "list who has done what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
 		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
-		Run: func(ctx context.Context, c *command.Call) error { return runSessions(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
 	}
 }
 
@@ -64,8 +65,8 @@ func (opts *sessionsOptions) fitsMux(c *command.Call) bool {
 	return fanout.NamesOne(c) && !opts.watch && opts.since == ""
 }
 
-func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts sessionsOptions) error {
-	selection, err := sessionsSpec.Parse(c)
+func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts sessionsOptions) error {
+	selection, err := sessionsSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts ses
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listSessions(ctx, one, via, opts)
 	}
-	table := func(done []fanout.Done) error { return opts.print(c, done, true) }
+	table := func(done []fanout.Done) error { return opts.print(c.Call, done, true) }
 	return selection.Each(ctx, c, machines, list, table)
 }
 
@@ -98,7 +99,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	}
 	defer agent.Close()
 	if opts.watch {
-		err := agent.WatchSessions(ctx, screen.WatchInterval, agent.NoteConnection, changePrinter(one.Call, one.Machine, opts.running))
+		err := agent.WatchSessions(ctx, screen.WatchInterval, agent.NoteConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
 		return fanout.Outcome{Printed: true}, err
 	}
 	list, err := agent.Sessions(ctx)

@@ -11,13 +11,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/screen"
 )
 
 // runSessionsSince prints the activity records of the selected machines.
-func runSessionsSince(ctx context.Context, c *command.Call, via reach.Reach, selection *fanout.Selection, opts sessionsOptions) error {
+func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, selection *fanout.Selection, opts sessionsOptions) error {
 	if opts.running || opts.watch {
 		return fault.Usagef("--since cannot be used with --running or --watch")
 	}
@@ -32,7 +33,7 @@ func runSessionsSince(ctx context.Context, c *command.Call, via reach.Reach, sel
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listActivities(ctx, one, via, since)
 	}
-	table := func(done []fanout.Done) error { return printActivities(c, done, since) }
+	table := func(done []fanout.Done) error { return printActivities(c.Call, done, since) }
 	return selection.Each(ctx, c, machines, list, table)
 }
 

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/workstation/attach"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -37,11 +38,11 @@ func shellCommand(via reach.Reach) *command.Command {
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
 		}.With(opts.place.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error { return runShell(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runShell(ctx, c, via, opts) }),
 	}
 }
 
-func runShell(ctx context.Context, c *command.Call, via reach.Reach, opts shellOptions) error {
+func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellOptions) error {
 	if err := cmp.Or(opts.place.Check(), opts.name.check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
@@ -50,9 +51,9 @@ func runShell(ctx context.Context, c *command.Call, via reach.Reach, opts shellO
 		return err
 	}
 	defer agent.Close()
-	err = startOrReturn(ctx, c, agent, opts)
+	err = startOrReturn(ctx, c.Call, agent, opts)
 	if fault.CodeOf(err) == wire.CodeExists { // another window may have started the shell just now
-		err = startOrReturn(ctx, c, agent, opts)
+		err = startOrReturn(ctx, c.Call, agent, opts)
 	}
 	return err
 }
@@ -103,7 +104,7 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 		return nil, err
 	}
 	defer stopSSHAgent()
-	ctx = reach.ShowPrepare(ctx, one.Call, one, request.Workspace)
+	ctx = reach.ShowPrepare(ctx, one.Call.Call, one, request.Workspace)
 	_, exit, err := s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.terminal {
 		return exit, err

@@ -59,11 +59,11 @@ including one that gives it all rights.
 		Flags: signersFlags(
 			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").SetAnywhere(&opts.keyFileSet),
 		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *addOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	keys, err := opts.keys(c)
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
-	sel, err := opts.orOrder.Parse(c, signersSpec)
+	sel, err := opts.orOrder.Parse(c.Call, signersSpec)
 	if err != nil {
 		return err
 	}
@@ -160,10 +160,10 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.O
 
 // keys returns the public keys from the file that --key names. Without --key, it returns
 // the public key with which the person logged in.
-func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
+func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 	file := opts.keyFile
 	if !opts.keyFileSet {
-		p, err := factory.Of(c).Plane()
+		p, err := c.Factory.Plane()
 		if err != nil {
 			return nil, err
 		}
@@ -186,5 +186,5 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 	if len(b) > keyring.MaxFile {
 		return nil, fault.Usagef("--key: the public keys are longer than %d bytes", keyring.MaxFile)
 	}
-	return keyring.ParseSigners(c, "--key", file, b)
+	return keyring.ParseSigners(c.Call, "--key", file, b)
 }

@@ -62,7 +62,7 @@ people come from your team and the plane.`,
 		Max: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
@@ -74,12 +74,12 @@ type signersLister struct {
 	teamKeys  []teamlist.Key
 }
 
-func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	sel, err := signersListSpec.Parse(c)
+func (opts *listOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	sel, err := signersListSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 			return err
 		}
 	}
-	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Done) error { return printSigners(c, done, true) })
+	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Done) error { return printSigners(c.Call, done, true) })
 }
 
 func (l signersLister) list(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
@@ -181,12 +181,12 @@ const peopleWait = 5 * time.Second
 
 // peopleByKey returns the names of people by the fingerprints of their keys. The names are only for display. Without a team,
 // there are none if the plane does not answer, or if the caller has a token, which may not list people.
-func peopleByKey(ctx context.Context, c *command.Call) map[string]string {
+func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 	names := map[string]string{}
-	if plane, err := factory.Of(c).Plane(); err == nil && plane.Team() != nil {
+	if plane, err := c.Factory.Plane(); err == nil && plane.Team() != nil {
 		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return names
 	}

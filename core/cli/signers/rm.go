@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
@@ -31,11 +32,11 @@ func removeCommand(b env.Build) *command.Command {
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
 		Max:   -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.Flags()...),
-		Run:   env.With(b, opts.run),
+		Run:   factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if len(opts.fingerprints) == 0 {
 		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
 	}
@@ -45,7 +46,7 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		}
 		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
 	}
-	sel, err := opts.orOrder.Parse(c, signersSpec)
+	sel, err := opts.orOrder.Parse(c.Call, signersSpec)
 	if err != nil {
 		return err
 	}

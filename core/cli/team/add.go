@@ -75,11 +75,11 @@ only one key with --keep-limits or --until, give its fingerprint in --key.`,
 			command.Bool(&opts.yes, "yes", "do not ask before wider rights"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		).With(opts.limitFlags().For("limits")...),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *addOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	keys, err := opts.keys(c)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err := opts.printRights(c, p, change); err != nil {
 		return err
 	}
-	if err := opts.confirmWidening(ctx, c, change); err != nil {
+	if err := opts.confirmWidening(ctx, c.Call, change); err != nil {
 		return err
 	}
 	next, err := opts.changeList(ctx, c, p, keys)
@@ -132,7 +132,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if inviteErr != nil {
 		return fmt.Errorf("%s is in the list, but has no invitation; you can run this command again: %w", opts.Name, inviteErr)
 	}
-	file.explain(c)
+	file.explain(c.Call)
 	return syncErr
 }
 
@@ -145,7 +145,7 @@ func (opts *addOptions) checkInvite(v *teamdir.View) error {
 }
 
 // changeList writes the next list, unless it would be the same. It returns what the person does next.
-func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) (next string, err error) {
+func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *operator.Plane, keys []wire.Signer) (next string, err error) {
 	editor, err := team.Edit(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey))
 	if err != nil {
 		return "", err
@@ -183,7 +183,7 @@ func (opts *addOptions) unlockHint(v *teamdir.View) string {
 	return "fleet person unlock " + opts.Name
 }
 
-func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
+func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 	if err := wire.CheckName(opts.Name); err != nil {
 		return nil, fault.Usagef("%q: %s", opts.Name, err)
 	}
@@ -204,7 +204,7 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 		}
 		return nil, nil
 	}
-	keys, err := keyring.ReadKeyFile(c, "--key", opts.keyFile)
+	keys, err := keyring.ReadKeyFile(c.Call, "--key", opts.keyFile)
 	if err != nil {
 		return nil, err
 	}

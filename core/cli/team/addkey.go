@@ -43,12 +43,12 @@ The exit code is that of fleet team sync.`,
 			command.String(&opts.invite, "invite", "", "write an invitation for the new computer to the new private `FILE`"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		),
-		Run: env.With(b, opts.run),
+		Run: factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	key, err := readOneKey(c, opts.file)
+func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	key, err := readOneKey(c.Call, opts.file)
 	if err != nil {
 		return err
 	}
@@ -100,14 +100,14 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 }
 
 // inviteComputer writes the invitation, if there is one, and says what the new computer runs.
-func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, p *operator.Plane, key wire.Signer) error {
+func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, p *operator.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invite != "":
 		file := &invitationFile{path: opts.invite, member: v.SignerName(key.Fingerprint), keys: []wire.Signer{key}, signKey: opts.sync.OrOrder.SignKey}
 		if err := file.write(ctx, c, p, secret.Text{}); err != nil {
 			return err
 		}
-		file.explain(c)
+		file.explain(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
 		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite %s", command.Quote(opts.file), team.NewInviteFile("laptop"))
@@ -118,8 +118,8 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, 
 }
 
 // addKeyAtPlane adds a key to the person's account, unless it is there already.
-func addKeyAtPlane(ctx context.Context, c *command.Call, key wire.Signer) error {
-	p, client, err := factory.Of(c).Connect()
+func addKeyAtPlane(ctx context.Context, c *factory.Call, key wire.Signer) error {
+	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error
 }
 
 // limitToMachines applies --on.
-func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) ([]wire.Signer, error) {
+func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p *operator.Plane, keys []wire.Signer) ([]wire.Signer, error) {
 	if len(opts.on) == 0 {
 		return keys, nil
 	}
@@ -62,7 +62,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 	if err := team.Save(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey)); err != nil {
 		return nil, err
 	}
-	machines, err := factory.Of(c).Dirs.TeamMachines(p.Team())
+	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 
 // keysWithNewEnd applies --until to the member's keys that have an end, or to the one whose fingerprint is in --key. They
 // must all have the same end.
-func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
+func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return nil, err
@@ -121,12 +121,12 @@ func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 }
 
 // updatePlane gives a member who can log in already the role and the limits of the list.
-func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane, change team.RightsChange) error {
+func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *operator.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
 	if !p.Team().Mode().IsUpgraded() || opts.invite != "" && !demote { // the invitation does the rest
 		return nil
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // amendedKeys returns the keys for --keep-limits.
-func (opts *addOptions) amendedKeys(c *command.Call) ([]wire.Signer, error) {
+func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func (opts *addOptions) amendedKeys(c *command.Call) ([]wire.Signer, error) {
 	case wire.IsFingerprint(opts.keyFile):
 		named = []wire.Signer{{Fingerprint: strings.TrimSuffix(opts.keyFile, "=")}}
 	case opts.keyFile != "":
-		if named, err = keyring.ReadKeyFile(c, "--key", opts.keyFile); err != nil {
+		if named, err = keyring.ReadKeyFile(c.Call, "--key", opts.keyFile); err != nil {
 			return nil, err
 		}
 	}
@@ -48,11 +48,11 @@ func (opts *addOptions) amendedKeys(c *command.Call) ([]wire.Signer, error) {
 }
 
 // printRights prints an existing member's keys before and after the change.
-func (opts *addOptions) printRights(c *command.Call, p *operator.Plane, change team.RightsChange) error {
+func (opts *addOptions) printRights(c *factory.Call, p *operator.Plane, change team.RightsChange) error {
 	if len(change.Before) == 0 || c.WantsJSON() {
 		return nil
 	}
-	machines, err := factory.Of(c).Dirs.TeamMachines(p.Team())
+	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return err
 	}

@@ -30,16 +30,16 @@ changes, you confirm it again. The same holds for a link with an unusual directo
 fleet runs the agentd in it. Orders work without a link.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
-		Run:   opts.run,
+		Run:   factory.Run(opts.run),
 	}
 }
 
-func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	waiting, err := team.UnconfirmedLinks(factory.Of(c).Dirs, p)
+	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
 	if err != nil {
 		return err
 	}
@@ -58,10 +58,10 @@ func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
 	if len(commands) == 0 {
 		return printTeam(c, p, "No link waits for a confirmation.")
 	}
-	if err := opts.confirm(ctx, c); err != nil {
+	if err := opts.confirm(ctx, c.Call); err != nil {
 		return err
 	}
-	err = factory.Of(c).ChooseTeam(p, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = c.Factory.ChooseTeam(p, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}

@@ -29,11 +29,11 @@ It needs an Ed25519 or RSA key of which you have the file. With any other key, a
 administrator.`,
 		Flags: command.Flags{command.Bool(&opts.off, "off", "remove the backup, and store no further one")},
 		Light: true, // a fetch before --off would store a backup
-		Run:   opts.run,
+		Run:   factory.Run(opts.run),
 	})
 }
 
-func (opts *backupOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err

@@ -69,7 +69,7 @@ func (f *fetch) keepNewLists(text []byte, err error) error {
 }
 
 func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
-	client := team.BuiltInDepot(factory.Of(f.env.Call).DepotClient, f.plane.Team())
+	client := team.BuiltInDepot(f.env.Call.Factory.DepotClient, f.plane.Team())
 	if client == nil {
 		return nil
 	}

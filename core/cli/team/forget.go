@@ -45,12 +45,12 @@ SSH host keys again. After a theft, --since leaves out all that this computer go
 			command.Bool(&opts.discard, "discard", "also drop the changes that the depot does not have yet"),
 			command.String(&opts.since, "since", "", "with --keep-machines, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 		},
-		Run: opts.run,
+		Run: factory.Run(opts.run),
 	})
 }
 
 // run does not read the directory, which may be gone or invalid.
-func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.since != "" && !opts.keepMachines {
 		return fault.Usagef("--since needs --keep-machines")
 	}
@@ -58,23 +58,23 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	globals := cmdflags.GlobalsOf(c)
+	globals := cmdflags.GlobalsOf(c.Call)
 	dir, err := forgottenDir(c, cmp.Or(c.Arg(0), globals.Team))
 	if err != nil {
 		return err
 	}
-	v, err := factory.Of(c).Dirs.TeamAt(dir)
+	v, err := c.Factory.Dirs.TeamAt(dir)
 	if err != nil {
 		return err
 	}
-	planes, err := factory.Of(c).Dirs.PlanesOfTeam(dir, v)
+	planes, err := c.Factory.Dirs.PlanesOfTeam(dir, v)
 	if err != nil {
 		return err
 	}
 	if v == nil && len(planes) == 0 {
 		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
 	}
-	if team.Unstored(factory.Of(c).Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
+	if team.Unstored(c.Factory.Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
 		return fault.New(fault.Refused, factory.CodeUnstored, "this computer has changes that the depot does not have yet").
 			WithSteps(
 				remedy.Fix("to store them", "team", "status"),
@@ -87,7 +87,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 		}
 	}
 	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
-		if err := factory.Of(c).Dirs.KeepDepot(v.Settings.Depot.Place()); err != nil {
+		if err := c.Factory.Dirs.KeepDepot(v.Settings.Depot.Place()); err != nil {
 			return err
 		}
 	}
@@ -104,7 +104,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	if v == nil {
 		return nil
 	}
-	state, err := factory.Of(c).Dirs.TeamState(v.List.Team)
+	state, err := c.Factory.Dirs.TeamState(v.List.Team)
 	if err != nil {
 		return err
 	}
@@ -112,8 +112,8 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 }
 
 // goBack gives the planes the machines that the team had at a time, and returns the view of that time.
-func goBack(ctx context.Context, c *command.Call, v *teamdir.View, planes []*operator.Plane, to time.Time) (*teamdir.View, error) {
-	earlier, err := team.StateAt(factory.Of(c).Dirs, v, to)
+func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*operator.Plane, to time.Time) (*teamdir.View, error) {
+	earlier, err := team.StateAt(c.Factory.Dirs, v, to)
 	if err != nil {
 		return nil, err
 	}
@@ -126,12 +126,12 @@ func goBack(ctx context.Context, c *command.Call, v *teamdir.View, planes []*ope
 }
 
 // forgottenDir returns the directory that the person has typed, or else that of the current plane's team.
-func forgottenDir(c *command.Call, typed string) (string, error) {
+func forgottenDir(c *factory.Call, typed string) (string, error) {
 	if typed != "" {
-		return cmdflags.TeamDir(c, typed)
+		return cmdflags.TeamDir(c.Call, typed)
 	}
 	var choice operator.TeamChoice
-	p, err := factory.Of(c).Dirs.OpenPlane(cmdflags.GlobalsOf(c).Plane)
+	p, err := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if err == nil {
 		choice, err = p.Membership().Choice()
 	}

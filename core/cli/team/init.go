@@ -37,16 +37,16 @@ a depot, you share it through git. Add your colleagues with fleet team add.`,
 			command.Bool(&opts.noKeyBackup, "no-key-backup", "decline the backup of fleet team backup from the start"),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: opts.run,
+		Run: factory.Run(opts.run),
 	}
 }
 
-func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
-	dir, err := cmdflags.TeamDir(c, opts.dir)
+func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
+	dir, err := cmdflags.TeamDir(c.Call, opts.dir)
 	if err != nil {
 		return err
 	}
-	f := factory.Of(c)
+	f := c.Factory
 	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
 		return err

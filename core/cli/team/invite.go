@@ -40,8 +40,8 @@ func checkInvitePath(path string) error {
 }
 
 // writeWithAccess first lets the member into the plane.
-func (f *invitationFile) writeWithAccess(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	_, client, err := factory.Of(c).Connect()
+func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (f *invitationFile) writeWithAccess(ctx context.Context, c *command.Call, p
 }
 
 // write records the invitation for the team, and writes the file. "atPlane" is empty if the plane knows the keys.
-func (f *invitationFile) write(ctx context.Context, c *command.Call, p *operator.Plane, atPlane secret.Text) (err error) {
+func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *operator.Plane, atPlane secret.Text) (err error) {
 	var fingerprints []string
 	for _, key := range f.keys {
 		fingerprints = append(fingerprints, key.Fingerprint)
@@ -67,7 +67,7 @@ func (f *invitationFile) write(ctx context.Context, c *command.Call, p *operator
 	f.content.Secret = atPlane
 	f.content.Replaces = f.replaces
 	f.content.TeamPin = p.Team().Chain.Pin
-	return people.WriteInvitation(c, f.path, f.content)
+	return people.WriteInvitation(c.Call, f.path, f.content)
 }
 
 // explain says how the file is used.
@@ -93,8 +93,8 @@ func (f *invitationFile) explain(c *command.Call) {
 
 // storeOrGoOn uploads a change before the steps that depend on it. An unreachable depot is not an error, but a conflict
 // is.
-func storeOrGoOn(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	if err := factory.Of(c).Store(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
+func storeOrGoOn(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+	if err := c.Factory.Store(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
 		return err
 	}
 	return nil

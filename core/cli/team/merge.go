@@ -32,11 +32,11 @@ After a merge, fleet runs fleet team sync on all machines, and has its exit code
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runMerge(ctx, e, c, opts) }),
+		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
 	}
 }
 
-func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions) error {
+func runMerge(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions) error {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err

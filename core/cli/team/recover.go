@@ -45,12 +45,12 @@ If the team has another administrator, ask for an invitation instead.`,
 			command.String(&opts.id, "id", "", "the team's `ID`, if the depot has several teams of yours"),
 		),
 		Standalone: true,
-		Run:        opts.run,
+		Run:        factory.Run(opts.run),
 	}
 }
 
-func (opts *recoverOptions) run(ctx context.Context, c *command.Call) error {
-	f := factory.Of(c)
+func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
+	f := c.Factory
 	recovery, v, err := opts.fetch(ctx, c)
 	if err != nil {
 		return err
@@ -79,15 +79,15 @@ func (opts *recoverOptions) run(ctx context.Context, c *command.Call) error {
 }
 
 // fetch gets the team's directory. It needs no login.
-func (opts *recoverOptions) fetch(ctx context.Context, c *command.Call) (*team.Recovery, *teamdir.View, error) {
-	f := factory.Of(c)
+func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.Recovery, *teamdir.View, error) {
+	f := c.Factory
 	at, err := opts.depot(f)
 	if err != nil {
 		return nil, nil, err
 	}
 	known, _ := f.Dirs.OpenPlane("") // it only helps to choose among several keys
 	known = cmp.Or(known, new(operator.Plane))
-	signer, done, err := keyring.Login(c, "--key", opts.keyFile, known)
+	signer, done, err := keyring.Login(c.Call, "--key", opts.keyFile, known)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -98,7 +98,7 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *command.Call) (*team.R
 	if err != nil {
 		return nil, nil, err
 	}
-	identity, err := keyring.Decrypter(c, signer.PublicKey(), opts.keyFile, known.Login().KeyFile())
+	identity, err := keyring.Decrypter(c.Call, signer.PublicKey(), opts.keyFile, known.Login().KeyFile())
 	if err != nil {
 		return nil, nil, err
 	}

@@ -67,11 +67,11 @@ func printRemains(out *command.Text, remains team.Remains) {
 }
 
 // findRemains asks the plane and the built-in depot.
-func findRemains(ctx context.Context, c *command.Call, p *operator.Plane) (r team.Remains, err error) {
+func findRemains(ctx context.Context, c *factory.Call, p *operator.Plane) (r team.Remains, err error) {
 	if !team.CanRemain(p.Team()) {
 		return r, nil
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err == nil {
 		r, err = team.ReportedRemains(ctx, factory.TeamSession(c, p, ""), client)
 	}

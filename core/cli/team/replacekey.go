@@ -52,11 +52,11 @@ other waiting orders first, and cancels them. The exit code is that of fleet tea
 			command.Bool(&opts.yes, "yes", "do not ask before the change"),
 			command.JSONErrorsFlag(),
 		},
-		Run: func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
-func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *command.Call) error {
+func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *factory.Call) error {
 	r, err := opts.plan(c)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *command.
 }
 
 // plan finds the two keys, and checks the command line against the team's list.
-func (opts *replaceKeyOptions) plan(c *command.Call) (*keyReplacement, error) {
+func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return nil, err
@@ -92,11 +92,11 @@ func (opts *replaceKeyOptions) plan(c *command.Call) (*keyReplacement, error) {
 	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invite)); err != nil {
 		return nil, err
 	}
-	if factory.Of(c).Identity.HasToken() || p.Login().Key() == "" {
+	if c.Factory.Identity.HasToken() || p.Login().Key() == "" {
 		return nil, fault.Usagef("fleet team replace-key needs your login, and no token").WithSteps(remedy.Fix("", "login"))
 	}
 	r := &keyReplacement{call: c, plane: p}
-	if r.New, err = opts.newKey(c); err != nil {
+	if r.New, err = opts.newKey(c.Call); err != nil {
 		return nil, err
 	}
 	r.Old = cmp.Or(strings.TrimSuffix(opts.old, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().Key())
@@ -155,8 +155,8 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 
 // FinishReplacement returns the part of fleet login that removes the key which the invitation replaces.
 func FinishReplacement(b env.Build) people.FinishReplacement {
-	return func(ctx context.Context, c *command.Call, old string) error {
-		factory.Of(c).FetchTeam()
+	return func(ctx context.Context, c *factory.Call, old string) error {
+		c.Factory.FetchTeam()
 		p, err := teamcall.Plane(c)
 		if err != nil {
 			return err

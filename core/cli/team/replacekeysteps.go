@@ -28,7 +28,7 @@ import (
 type keyReplacement struct {
 	team.Replacement
 	build env.Build
-	call  *command.Call
+	call  *factory.Call
 	plane *operator.Plane
 }
 
@@ -46,7 +46,7 @@ func (r *keyReplacement) check(ctx context.Context) error {
 		return err
 	}
 	defer client.Close()
-	if err := factory.Of(r.call).ExchangeError(); err != nil {
+	if err := r.call.Factory.ExchangeError(); err != nil {
 		return err
 	}
 	if err := r.CheckPlane(ctx, r.session(), client.Client); err != nil {
@@ -91,7 +91,7 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	if r.plane.Login().KeyReplacedBy(r.plane.Login().Key()) == r.Old { // an earlier run has got past this step
 		return nil
 	}
-	f := factory.Of(r.call)
+	f := r.call.Factory
 	_, client, err := f.Connect()
 	if err != nil {
 		return err
@@ -111,13 +111,13 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 // sync gives all machines the list. It shows their results only after a failure, or if it must ask for touches.
 func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	var output lockedBuffer
-	quiet := *r.call
+	quiet := *r.call.Call
 	quiet.JSON = false
 	if !strings.HasPrefix(r.plane.Login().PublicKey(), "sk-") {
 		quiet.Stderr = r.call.Stderr.Through(&output)
 	}
 	quiet.Stdout = quiet.Stderr
-	e, err := env.New(r.build, &quiet)
+	e, err := env.New(r.build, factory.CallOf(&quiet))
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 
 // switchLogin makes this computer use the new key, for the plane and for its links.
 func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error) {
-	f := factory.Of(r.call)
+	f := r.call.Factory
 	if err := r.plane.Login().BeginReplacement(r.Old, r.New.Fingerprint); err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (r *keyReplacement) invite(ctx context.Context, path, replaces string) erro
 	if err := file.write(ctx, r.call, r.plane, secret.Text{}); err != nil {
 		return err
 	}
-	file.explain(r.call)
+	file.explain(r.call.Call)
 	if replaces != "" {
 		r.call.Notef("That login removes the old key. Until then, both keys work.")
 	}
@@ -240,5 +240,5 @@ func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Remova
 	if err := team.AddComputer(ctx, r.session()); err != nil {
 		return err
 	}
-	return factory.Of(r.call).Store(ctx, r.plane)
+	return r.call.Factory.Store(ctx, r.plane)
 }

@@ -29,7 +29,7 @@ import (
 // restoredServer is one fleet login with the invitation of a restore. The server stays closed until the
 // last step, and each step can be repeated. The depot opens before the plane, so an open plane means that nothing is left.
 type restoredServer struct {
-	call      *command.Call
+	call      *factory.Call
 	opts      *syncOptions
 	invited   invitation.Invitation
 	key       wire.Signer
@@ -44,7 +44,7 @@ type restoredServer struct {
 
 // Reopen returns the part of fleet login that needs the team.
 func Reopen(b env.Build) people.Reopen {
-	return func(ctx context.Context, c *command.Call, login *people.Login) (*wire.Whoami, error) {
+	return func(ctx context.Context, c *factory.Call, login *people.Login) (*wire.Whoami, error) {
 		r := &restoredServer{call: c, opts: new(syncOptions)}
 		r.opts.OrOrder.SignKey = login.KeyFile
 		if err := r.read(ctx, login); err != nil {
@@ -64,12 +64,12 @@ func Reopen(b env.Build) people.Reopen {
 func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
 	r.opts.takeOverOnly = r.witnesses.Compared // settleOwnList has refused, or has replaced their list
 	r.opts.OrOrder.Detach = true
-	asNotes := *r.call
+	asNotes := *r.call.Call
 	asNotes.Stdout = r.call.Stderr
 	asNotes.JSON = false
 	r.call.Notef("sending the team's list of keys to the machines, over SSH or by order")
-	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *command.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
-	if err := sync(ctx, &asNotes); err != nil && fault.Of(err).Exit != fault.NotYet {
+	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *factory.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
+	if err := sync(ctx, factory.CallOf(&asNotes)); err != nil && fault.Of(err).Exit != fault.NotYet {
 		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run:")
 		if names := slices.Sorted(maps.Values(r.witnesses.Compared)); len(names) > 0 {
 			r.call.Notef("  fleet team sync --take-over %s", command.Quote(names...))
@@ -80,7 +80,7 @@ func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
 
 func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	at := r.invited.Servers
-	r.depot.Client = factory.Of(r.call).DepotClient(depot.Location{URL: at.Depot, Pin: at.DepotPin})
+	r.depot.Client = r.call.Factory.DepotClient(depot.Location{URL: at.Depot, Pin: at.DepotPin})
 	defer r.depot.Close()
 	if err := r.refillDepot(ctx); err != nil {
 		return err
@@ -95,7 +95,7 @@ func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	noteRaise(r.call, state.Raised)
+	noteRaise(r.call.Call, state.Raised)
 	if err := r.logIn(ctx); err != nil {
 		return err
 	}
@@ -109,11 +109,11 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	if r.accepted, err = parseRisks(login.Risks); err != nil {
 		return err
 	}
-	if r.invited, err = login.Invitation(r.call); err != nil {
+	if r.invited, err = login.Invitation(r.call.Call); err != nil {
 		return err
 	}
-	f := factory.Of(r.call)
-	if url := r.invited.Servers.Plane; !cmdflags.GlobalsOf(r.call).PlaneGiven && slices.Contains(f.Dirs.KnownPlanes(), url) {
+	f := r.call.Factory
+	if url := r.invited.Servers.Plane; !cmdflags.GlobalsOf(r.call.Call).PlaneGiven && slices.Contains(f.Dirs.KnownPlanes(), url) {
 		f.SelectPlane(url) // the last login may have been to another plane
 	}
 	p, err := f.Selection().Open(ctx, f.Dirs)
@@ -153,7 +153,7 @@ func (r *restoredServer) usesDepot() bool {
 // refillDepot also fetches what the backup has and this computer lacks.
 func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	state, claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
-	factory.Of(r.call).FetchTeam()
+	r.call.Factory.FetchTeam()
 	r.plane, err = teamcall.Plane(r.call)
 	if fault.CodeOf(err) == "no_team" {
 		return fault.Of(err).WithSteps(remedy.FromText(wire.RestoredHint)...)
@@ -193,7 +193,7 @@ func (r *restoredServer) logIn(ctx context.Context) (err error) {
 
 func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) error {
 	c := r.call
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err := r.checkMachinesBack(); err != nil {
 		return err
 	}
-	noteLeftovers(c, left, state.BackupAt.Time)
+	noteLeftovers(c.Call, left, state.BackupAt.Time)
 	if err := r.confirmUnlisted(ctx, left); err != nil {
 		return err
 	}

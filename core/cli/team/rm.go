@@ -84,11 +84,11 @@ team status name them until there are none.`,
 			authorizedKeysFlag(&opts.Sync),
 			keyring.Flag(&opts.Sync.OrOrder.SignKey),
 		),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runRemove(ctx, e, c, opts) }),
+		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runRemove(ctx, e, c, opts) })),
 	}
 }
 
-func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOptions) (err error) {
+func runRemove(ctx context.Context, e *env.Env, c *factory.Call, opts *removeOptions) (err error) {
 	if opts.since != "" && !opts.Distrust {
 		return fault.Usagef("--since needs --distrust")
 	}
@@ -110,11 +110,11 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	session := factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey)
-	if wantsBrief(c) {
+	if wantsBrief(c.Call) {
 		opts.left = new(strings.Builder)
 		opts.Sync.OrOrder.OnlyFailures = true
-		session.ToDo = opts.toDo(c)
-		defer opts.printLeft(c) // also after an interrupt, because a second run would not repeat all of it
+		session.ToDo = opts.toDo(c.Call)
+		defer opts.printLeft(c.Call) // also after an interrupt, because a second run would not repeat all of it
 	}
 	wasConfined := isConfined(p.Team(), opts.Name)
 	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
@@ -141,14 +141,14 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	}
 	keepErr := opts.keepGood(ctx, c, work, keys)
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
-	opts.noteRemains(c, remaining)
+	opts.noteRemains(c.Call, remaining)
 	if workErr != nil && planeErr == nil { // no failure, because a machine refuses such work once it has the list
-		opts.toDo(c).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
+		opts.toDo(c.Call).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
 	}
 	if !wasConfined {
-		opts.noteSudo(c, p)
+		opts.noteSudo(c.Call, p)
 	}
-	noteLeft(c, p.Team(), opts, wasConfined)
+	noteLeft(c.Call, p.Team(), opts, wasConfined)
 	var waits *command.Exit
 	if errors.As(syncErr, &waits) && waits.Status == fault.NotYet && reportErr == nil {
 		syncErr = nil // the remains say whether the removal needs the machines that are away

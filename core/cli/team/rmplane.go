@@ -21,8 +21,8 @@ import (
 
 // removeAtPlane locks the person, or removes the keys and all that they added. With a whole member, it also ends a job's token,
 // and a person's invitation and unused admissions.
-func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	_, client, err := factory.Of(c).Connect()
+func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *o
 		if team.IsLeaver(p.Team(), r.Name, person) {
 			end = r.lockOut
 		}
-		if err := end(ctx, c, p, client, person); err != nil {
+		if err := end(ctx, c.Call, p, client, person); err != nil {
 			return err
 		}
 	}
@@ -43,9 +43,9 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *o
 		return nil
 	}
 	if len(r.locked) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
-		return r.endWithoutPerson(ctx, c, client, persons.Invitations)
+		return r.endWithoutPerson(ctx, c.Call, client, persons.Invitations)
 	}
-	return r.endJobToken(ctx, c, client, persons.Persons)
+	return r.endJobToken(ctx, c.Call, client, persons.Persons)
 }
 
 // endJobToken ends the token that a colleague has made for a job, and has named after it. A token with the name of a full
@@ -159,13 +159,13 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	text := *c
 	text.JSON = false
 	text.JSONLines = false
-	return team.Save(ctx, factory.TeamSession(&text, p, r.Sync.OrOrder.SignKey))
+	return team.Save(ctx, factory.TeamSession(factory.CallOf(&text), p, r.Sync.OrOrder.SignKey))
 }
 
 // restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
-func (r *removeOptions) restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, before []operator.TeamEntry) {
-	_, client, connectErr := factory.Of(c).Connect()
-	restored := r.perMachine(c, "gave %s its earlier labels at the plane")
+func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *operator.Plane, before []operator.TeamEntry) {
+	_, client, connectErr := c.Factory.Connect()
+	restored := r.perMachine(c.Call, "gave %s its earlier labels at the plane")
 	defer restored.flush()
 	for _, was := range before {
 		entry, err := p.Entries().Get(was.ID)
@@ -181,7 +181,7 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *command.Call, p *o
 			restored.add(dropped.Name)
 			continue
 		}
-		r.toDo(c).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
+		r.toDo(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
 		if fault.Of(err).Exit == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}
@@ -193,7 +193,7 @@ const reportsWithin = 20 * time.Second
 
 // awaitRemains returns where the removed keys are still accepted. A machine reports its signers some seconds after their
 // change, so it waits for those that r.Sync has just given the list.
-func (r *removeOptions) awaitRemains(ctx context.Context, c *command.Call, p *operator.Plane) (team.Remains, error) {
+func (r *removeOptions) awaitRemains(ctx context.Context, c *factory.Call, p *operator.Plane) (team.Remains, error) {
 	return r.awaitReports(ctx, func() (team.Remains, error) { return findRemains(ctx, c, p) })
 }
 

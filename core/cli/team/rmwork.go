@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -28,7 +29,7 @@ type leftWork struct {
 
 // endWork cancels the waiting orders with work that these keys have written, even if another key has signed the order.
 // It returns the work that it has found, also after an error.
-func (r *removeOptions) endWork(ctx context.Context, c *command.Call, keys []string) (work leftWork, err error) {
+func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []string) (work leftWork, err error) {
 	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return work, err
@@ -38,12 +39,12 @@ func (r *removeOptions) endWork(ctx context.Context, c *command.Call, keys []str
 	versionsErr := work.findVersions(ctx, client, keys)
 	cancelErr := work.cancelWaiting(ctx, client)
 	if r.isBrief() {
-		r.noteWorkBriefly(c, work)
+		r.noteWorkBriefly(c.Call, work)
 	} else {
-		work.note(c, r.Name)
+		work.note(c.Call, r.Name)
 	}
 	if len(work.versions)+len(work.waiting) > 0 {
-		err = noteOlderAgents(ctx, r.toDo(c), client)
+		err = noteOlderAgents(ctx, r.toDo(c.Call), client)
 	}
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
 }
@@ -139,7 +140,7 @@ func noteOlderAgents(ctx context.Context, c *command.Call, client *ordering.Clie
 }
 
 // keepGood makes the administrator the author of the good versions, if she has asked for that or agrees at a terminal.
-func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work leftWork, keys []string) (err error) {
+func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work leftWork, keys []string) (err error) {
 	var good []string
 	for _, v := range work.versions {
 		if v.Good {
@@ -168,7 +169,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work left
 	}
 	releases = slices.Compact(releases)
 	if r.isBrief() {
-		r.noteHeldBriefly(c, releases)
+		r.noteHeldBriefly(c.Call, releases)
 		return nil
 	}
 	for _, name := range releases {
@@ -182,7 +183,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work left
 }
 
 // keepVersions returns the versions that still rely on the keys afterwards.
-func (r *removeOptions) keepVersions(ctx context.Context, c *command.Call, keys []string) ([]history.Authored, error) {
+func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.Authored, error) {
 	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return nil, err
@@ -193,7 +194,7 @@ func (r *removeOptions) keepVersions(ctx context.Context, c *command.Call, keys 
 		return nil, err
 	}
 	steps, err := book.KeepGood(ctx, keys...)
-	releasing.NoteSteps(c, steps, releasing.Noting{})
+	releasing.NoteSteps(c.Call, steps, releasing.Noting{})
 	if err != nil {
 		return nil, err
 	}

@@ -36,11 +36,11 @@ admission from this computer, and seals the team's key for colleagues' new compu
 			command.Bool(&opts.yes, "yes", "sign the removals by a key that has left, and do not ask"),
 			keyring.Flag(&opts.signKey),
 		),
-		Run: opts.run,
+		Run: factory.Run(opts.run),
 	}
 }
 
-func (opts *saveOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all && opts.discard {
 		return fault.Usagef("--all and --discard exclude each other")
 	}
@@ -60,7 +60,7 @@ func (opts *saveOptions) run(ctx context.Context, c *command.Call) error {
 	return printTeam(c, p, "")
 }
 
-func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.Plane) error {
+func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *operator.Plane) error {
 	if opts.all {
 		if err := team.Restore(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 			return err
@@ -69,7 +69,7 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 			return err
 		}
 	}
-	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c) }
+	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c.Call) }
 	if err := team.RepeatRemovals(ctx, factory.TeamSession(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
@@ -98,17 +98,17 @@ func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (
 }
 
 // learnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
-func learnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
+func learnAdmitted(ctx context.Context, c *factory.Call, p *operator.Plane) {
 	ids := p.Admissions().Admitted()
 	if len(ids) == 0 {
 		return
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		c.Notef("fleet: cannot ask for the addresses of admitted machines: %s", fault.Of(err).Msg)
 		return
 	}
-	opener := batch.NewFinder(p, client, ordering.Printer(c))
+	opener := batch.NewFinder(p, client, ordering.Printer(c.Call))
 	for _, id := range ids {
 		if err := opener.OpenAdmitted(ctx, id); err != nil {
 			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)

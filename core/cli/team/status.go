@@ -30,7 +30,7 @@ names the machines that still accept a key that the team has removed, and those 
 they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
 while any of them may accept such a key, or the depot lacks a change from this computer.`,
 		Flags: command.ListFlags(),
-		Run:   runStatus,
+		Run:   factory.Run(runStatus),
 	}
 }
 
@@ -61,16 +61,16 @@ type teamDoc struct {
 	team.Remains
 }
 
-func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
+func describeTeam(c *factory.Call, p *operator.Plane) (teamDoc, error) {
 	v := p.Team()
 	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
 	if v.Mode().HasChain() {
 		doc.Pin = v.Chain.Pin
 		doc.Fork = v.Chain.Sides
 		doc.InDepot = v.Mode().InDepot()
-		doc.Unstored = team.Unstored(factory.Of(c).Dirs, v)
+		doc.Unstored = team.Unstored(c.Factory.Dirs, v)
 	}
-	machines, err := factory.Of(c).Dirs.TeamMachines(v)
+	machines, err := c.Factory.Dirs.TeamMachines(v)
 	if err != nil {
 		return doc, err
 	}
@@ -85,7 +85,7 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 		return doc, err
 	}
 	doc.Unsaved = len(unsaved)
-	waiting, err := team.UnconfirmedLinks(factory.Of(c).Dirs, p)
+	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
 	for _, m := range waiting {
 		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
 	}
@@ -93,14 +93,14 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 }
 
 // printTeam prints the result of a command that has changed the team. "next" says what the person does next, or is "".
-func printTeam(c *command.Call, p *operator.Plane, next string) error {
+func printTeam(c *factory.Call, p *operator.Plane, next string) error {
 	if err := storeOrGoOn(c.Context(), c, p); err != nil {
 		return err
 	}
 	doc, err := describeTeam(c, p)
 	return c.Show(doc, err, func() error {
 		c.Stdout.Printf("%s\n", doc.summary())
-		doc.noteUnconfirmed(c)
+		doc.noteUnconfirmed(c.Call)
 		for line := range strings.Lines(next) {
 			c.Notef("%s", strings.TrimSuffix(line, "\n"))
 		}
@@ -118,7 +118,7 @@ func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 	}
 }
 
-func runStatus(ctx context.Context, c *command.Call) error {
+func runStatus(ctx context.Context, c *factory.Call) error {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
@@ -144,14 +144,14 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	return nil
 }
 
-func (doc teamDoc) print(c *command.Call, p *operator.Plane) error {
+func (doc teamDoc) print(c *factory.Call, p *operator.Plane) error {
 	v := p.Team()
 	if doc.InDepot {
 		c.Stdout.Printf("%s\nThe depot keeps the directory. The team's pin is %s\n\n", doc.summary(), doc.Pin)
 	} else {
 		c.Stdout.Printf("%s\nA new computer joins in its checkout with: fleet team use . %s\n\n", doc.summary(), v.Confirmation())
 	}
-	if err := doc.printAccess(c); err != nil {
+	if err := doc.printAccess(c.Call); err != nil {
 		return err
 	}
 	for _, problem := range doc.Ignored {
@@ -174,14 +174,14 @@ func (doc teamDoc) print(c *command.Call, p *operator.Plane) error {
 	if doc.Unsaved > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
 	}
-	doc.noteUnconfirmed(c)
+	doc.noteUnconfirmed(c.Call)
 	if len(doc.OwnNames) > 0 {
 		c.Stdout.Printf("%s\n", team.OwnNamesAdvice(doc.OwnNames))
 	}
 	if advice := team.SoleAdminAdvice(v, p.Login().Key()); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
 	}
-	printDisputes(c, doc.Remains)
+	printDisputes(c.Call, doc.Remains)
 	printRemains(c.Stdout, doc.Remains)
 	return nil
 }

@@ -18,13 +18,13 @@ import (
 )
 
 // listAccess compares the list with the plane. Without the plane's answers, it has only the list.
-func listAccess(ctx context.Context, c *command.Call, p *operator.Plane) ([]team.Access, error) {
-	machines, err := factory.Of(c).Dirs.TeamMachines(p.Team())
+func listAccess(ctx context.Context, c *factory.Call, p *operator.Plane) ([]team.Access, error) {
+	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
 	var registers team.Registers
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err == nil {
 		registers, err = team.ReadRegisters(ctx, client, machines)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // printChain says what is left to do in the directory of a team with a chain.
-func printChain(c *command.Call, v *teamdir.View, isLimited bool) {
+func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.Sides {
 		c.Stdout.Printf("fork: %s has signed list %d, which this computer has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
 	}
@@ -36,7 +36,7 @@ func printChain(c *command.Call, v *teamdir.View, isLimited bool) {
 	if v.Chain.Withheld {
 		c.Stdout.Printf("Until then, this computer gives out no list, and only machines that have its list run its orders.\n")
 	}
-	if advice := factory.Of(c).Dirs.TeamKeyAdvice(v); advice != "" {
+	if advice := c.Factory.Dirs.TeamKeyAdvice(v); advice != "" {
 		if !isLimited { // a limited key needs no key of the team
 			c.Stdout.Printf("%s\n", advice)
 		}

@@ -53,7 +53,7 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runSync(ctx, e, c, opts, keep) }),
+		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runSync(ctx, e, c, opts, keep) })),
 	}
 }
 
@@ -62,14 +62,14 @@ func authorizedKeysFlag(opts *syncOptions) command.Flag {
 		SetAnywhere(&opts.AuthorizedKeysSet)
 }
 
-func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions, keep []string) error {
+func runSync(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions, keep []string) error {
 	for i, fingerprint := range keep {
 		if err := hostkey.CheckFingerprint(fingerprint); err != nil {
 			return fault.Usagef("--keep: %s", err)
 		}
 		keep[i] = strings.TrimSuffix(fingerprint, "=")
 	}
-	machines, err := syncSpec.Parse(c)
+	machines, err := syncSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}

@@ -116,13 +116,13 @@ func (s *syncRun) noteUnstored() {
 	if s.leavesOutAddition() {
 		s.call.Notef("fleet: machines get new rights only after the depot has stored them; when it is back, run: fleet team sync")
 	}
-	if team.IsUnstoredList(factory.Of(s.call).Dirs, s.InForce.Head) {
+	if team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head) {
 		s.call.Notef("fleet: the machines get this list before the depot. Your colleagues can still give orders, but cannot publish or change the team until you run, with the depot back: fleet team status")
 	}
 }
 
 // newRun returns a run that has no machines yet.
-func (opts *syncOptions) newRun(c *command.Call, p *operator.Plane) (*syncRun, error) {
+func (opts *syncOptions) newRun(c *factory.Call, p *operator.Plane) (*syncRun, error) {
 	lists := p.Lists().Deliverable
 	if opts.TakeOver { // the depot may refuse this side of a fork until it is taken over too
 		lists = p.Lists().InForce
@@ -157,17 +157,17 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 		return
 	}
 	if err := s.BeforeMachines(ctx); err == nil && len(machines) > 0 {
-		c := *s.call
+		c := *s.call.Call
 		if s.opts.OrOrder.OnlyFailures {
 			c.Stdout = command.NewText(io.Discard)
 		}
-		selection.Each(ctx, &c, machines, upkeep.WithLink(s.OverSSH), nil)
+		selection.Each(ctx, factory.CallOf(&c), machines, upkeep.WithLink(s.OverSSH), nil)
 	}
 }
 
 // sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
 func (s *syncRun) sendToDepot(ctx context.Context) error {
-	client := team.BuiltInDepot(factory.Of(s.call).DepotClient, s.plane.Team())
+	client := team.BuiltInDepot(s.call.Factory.DepotClient, s.plane.Team())
 	if client == nil {
 		return nil
 	}
@@ -205,8 +205,8 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	switch {
 	case state.List == string(s.InForce.Head.Digest):
 		return false, nil
-	case team.IsUnstoredList(factory.Of(s.call).Dirs, s.InForce.Head): // the command ends by saying what still waits
-		return err == nil && fault.CodeOf(factory.Of(s.call).StoreAgain(ctx, s.plane)) == factory.CodeUnstored, nil
+	case team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
+		return err == nil && fault.CodeOf(s.call.Factory.StoreAgain(ctx, s.plane)) == factory.CodeUnstored, nil
 	case s.leavesOutAddition(): // the depot has already stored the list that the machines get
 		return false, nil
 	case err != nil:
@@ -219,7 +219,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 // that report no difference, because the reports come from the plane.
 type syncRun struct {
 	opts      *syncOptions
-	call      *command.Call
+	call      *factory.Call
 	plane     *operator.Plane
 	selection *fanout.Selection
 	installer *install.Env

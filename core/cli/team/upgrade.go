@@ -30,11 +30,11 @@ fleet then runs fleet team sync on all machines, and has its exit code.`,
 			gitFlag(&git),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runUpgrade(ctx, e, c, opts, git) }),
+		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runUpgrade(ctx, e, c, opts, git) })),
 	}
 }
 
-func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions, git bool) error {
+func runUpgrade(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions, git bool) error {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err

@@ -53,22 +53,22 @@ A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_PIN.`,
 			command.String(&opts.ssh.ConfigFile, "F", "", "ssh configuration `FILE` for the team's machines"),
 		),
 		Light: true,
-		Run:   opts.run,
+		Run:   factory.Run(opts.run),
 	}
 }
 
-func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
-	dir, err := cmdflags.TeamDir(c, opts.dir)
+func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
+	dir, err := cmdflags.TeamDir(c.Call, opts.dir)
 	if err != nil {
 		return err
 	}
-	invited, err := opts.login.Invitation(c)
+	invited, err := opts.login.Invitation(c.Call)
 	if err != nil {
 		return err
 	}
 	if invited.Directory != nil {
 		// Older invitations do not name their key, and the depot has yet to give the directory.
-		opts.chooseLoginKey(c, func(fingerprint string) bool {
+		opts.chooseLoginKey(c.Call, func(fingerprint string) bool {
 			return len(invited.SSHKeys) == 0 || slices.Contains(invited.SSHKeys, fingerprint)
 		})
 		if err := opts.login.FetchDirectory(ctx, c, dir); err != nil {
@@ -79,13 +79,13 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	factory.NoteTeamProblems(c, v)
+	factory.NoteTeamProblems(c.Call, v)
 	p, err := opts.openPlane(ctx, c, v)
 	if err != nil {
 		return err
 	}
-	earlier := team.EarlierChoice(factory.Of(c).Dirs, v)
-	err = factory.Of(c).ChooseTeam(p, v, func(choice *operator.TeamChoice) {
+	earlier := team.EarlierChoice(c.Factory.Dirs, v)
+	err = c.Factory.ChooseTeam(p, v, func(choice *operator.TeamChoice) {
 		if choice.Team == "" { // the plane may have moved
 			choice.SSHArgs = earlier.SSHArgs
 			choice.Allowed = earlier.Allowed
@@ -98,7 +98,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := factory.Of(c).Dirs.SetDefaultPlane(p.URL()); err != nil {
+	if err := c.Factory.Dirs.SetDefaultPlane(p.URL()); err != nil {
 		return err
 	}
 	if !invited.Key.Empty() {
@@ -106,7 +106,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 			return err
 		}
 	} else if p.Membership().FollowsDepot() {
-		factory.Of(c).Fetch(p)
+		c.Factory.Fetch(p)
 		v = p.Team()
 	}
 	next := ""
@@ -118,7 +118,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 		if err := team.AddComputer(ctx, factory.TeamSession(c, p, "")); err != nil {
 			return err
 		}
-		next = factory.Of(c).Dirs.TeamKeyAdvice(p.Team())
+		next = c.Factory.Dirs.TeamKeyAdvice(p.Team())
 	}
 	return printTeam(c, p, next)
 }
@@ -141,8 +141,8 @@ func (opts *useOptions) chooseLoginKey(c *command.Call, fits func(fingerprint st
 }
 
 // openPlane returns the team's plane. It logs the person in, unless there is a session or a token.
-func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamdir.View) (*operator.Plane, error) {
-	f := factory.Of(c)
+func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamdir.View) (*operator.Plane, error) {
+	f := c.Factory
 	selection, err := f.Selection().OrTeam(f.Dirs, v)
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if err != nil {
 		return nil, err
 	}
-	if err := team.CheckOneTeam(factory.Of(c).Dirs, p, v.Dir, v.List.Team); err != nil {
+	if err := team.CheckOneTeam(c.Factory.Dirs, p, v.Dir, v.List.Team); err != nil {
 		return nil, err
 	}
 	if f.Identity.HasToken() {
@@ -163,14 +163,14 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, p) {
 		return p, nil
 	}
-	opts.chooseLoginKey(c, func(fingerprint string) bool {
+	opts.chooseLoginKey(c.Call, func(fingerprint string) bool {
 		_, key := v.Holder(fingerprint)
 		return key != nil
 	})
 	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {
 		return nil, err
 	}
-	return factory.Of(c).Dirs.OpenPlane(p.URL())
+	return c.Factory.Dirs.OpenPlane(p.URL())
 }
 
 // hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.

@@ -17,8 +17,8 @@ import (
 
 // confirmTeam reads a directory, and has the person confirm its team if it is new to this computer. "invited" is the pin in the
 // person's invitation, or "".
-func confirmTeam(ctx context.Context, c *command.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
-	g := cmdflags.GlobalsOf(c)
+func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
+	g := cmdflags.GlobalsOf(c.Call)
 	admin := strings.TrimSuffix(g.TeamAdmin, "=")
 	if admin != "" {
 		if err := hostkey.CheckFingerprint(admin); err != nil {
@@ -33,15 +33,15 @@ func confirmTeam(ctx context.Context, c *command.Call, dir string, invited teaml
 	if err != nil {
 		return nil, err
 	}
-	if err := team.CheckOneTeam(factory.Of(c).Dirs, nil, dir, origin.Team); err != nil {
+	if err := team.CheckOneTeam(c.Factory.Dirs, nil, dir, origin.Team); err != nil {
 		return nil, err
 	}
-	accepted, err := team.Accept(ctx, factory.Of(c).Dirs, origin.Team, dir, pin)
+	accepted, err := team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, pin)
 	if fault.CodeOf(err) == team.CodeUnconfirmed && c.Interactive() && !c.WantsJSON() {
-		if err := askAboutAdmin(ctx, c, origin); err != nil {
+		if err := askAboutAdmin(ctx, c.Call, origin); err != nil {
 			return nil, err
 		}
-		accepted, err = team.Accept(ctx, factory.Of(c).Dirs, origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
+		accepted, err = team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
 	}
 	if err != nil {
 		return nil, err

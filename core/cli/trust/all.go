@@ -15,13 +15,13 @@ import (
 
 // trustLinks confirms the host keys of the links whose routes have no pin. It replaces no pin. It takes one host at a time,
 // because a person may have to answer.
-func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *command.Call) error {
-	by, err := opts.destination.Confirmation(c)
+func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *factory.Call) error {
+	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
 		return err
 	}
 	by.Command = nil // a hint confirms one host
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *command
 		}
 	}
 	c.Notef("%d of %d links have a pin", len(links)-failed, len(links))
-	if err := shareRoutes(ctx, c, p, moved); err != nil {
+	if err := shareRoutes(ctx, c.Call, p, moved); err != nil {
 		return err
 	}
 	if failed > 0 {

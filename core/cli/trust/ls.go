@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 func listCommand(b env.Build) *command.Command {
@@ -15,11 +16,11 @@ func listCommand(b env.Build) *command.Command {
 		Summary: "list the pinned host keys",
 		// A released version accepts the hidden flags and ignores them, so they must not become errors.
 		Flags: command.ListFlags().With(new(env.Destination).Flags().Hidden()...),
-		Run:   env.With(b, runList),
+		Run:   factory.Run(env.With(b, runList)),
 	}
 }
 
-func runList(_ context.Context, e *env.Env, c *command.Call) error {
+func runList(_ context.Context, e *env.Env, c *factory.Call) error {
 	pins, err := e.Pins.List()
 	if err != nil {
 		return err
@@ -28,7 +29,7 @@ func runList(_ context.Context, e *env.Env, c *command.Call) error {
 		if pins == nil {
 			pins = []hostkey.Entry{}
 		}
-		return command.PrintList(c, trustDoc{wire.SchemaTrust, pins}, pins)
+		return command.PrintList(c.Call, trustDoc{wire.SchemaTrust, pins}, pins)
 	}
 	var rows [][]string
 	for _, p := range pins {

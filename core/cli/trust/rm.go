@@ -34,13 +34,13 @@ another key, fleet removes only yours, and the team's counts from then on.`,
 		Positional: []*string{&opts.host},
 		// A released version accepts the hidden flags and ignores them, so they must not become errors.
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
-		Run:   env.With(b, opts.run),
+		Run:   factory.Run(env.With(b, opts.run)),
 	}
 }
 
 // run removes a pin. The argument is an SSH destination, or a host as listed by `fleet trust ls`.
-func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	if err := opts.destination.Check(c); err != nil {
+func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+	if err := opts.destination.Check(c.Call); err != nil {
 		return err
 	}
 	name, chain, _ := strings.Cut(opts.host, hostkey.Via)
@@ -61,7 +61,7 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 
 // removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
 func removePin(ctx context.Context, e *env.Env, place hostkey.Server) error {
-	p, planeErr := factory.Of(e.Call).Plane() // this also brings the team's pins up to date
+	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
 	own, ownErr := e.Pins.OwnPins(place)
 	shared, sharedErr := e.Pins.TeamPins(place)
 	if err := cmp.Or(ownErr, sharedErr); err != nil {

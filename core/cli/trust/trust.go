@@ -52,11 +52,11 @@ In a team, the new pin also replaces the team's pin of this host.`,
 		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
 			command.Bool(&opts.all, "all", "instead of HOST, confirm the keys of all your links that have no pin")),
 		Verbs: []*command.Command{listCommand(b), removeCommand(b)},
-		Run:   env.With(b, opts.run),
+		Run:   factory.Run(env.With(b, opts.run)),
 	}
 }
 
-func (opts *trustOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+func (opts *trustOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
 	host := strings.TrimSpace(opts.host)
 	switch {
 	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.Ssh.Args()) > 0):
@@ -66,10 +66,10 @@ func (opts *trustOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	case len(c.Args) == 0:
 		return fault.Usagef("HOST is missing").WithHint("usage: %s", c.Usage)
 	}
-	if err := opts.destination.Check(c, host); err != nil {
+	if err := opts.destination.Check(c.Call, host); err != nil {
 		return err
 	}
-	by, err := opts.destination.Confirmation(c)
+	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func placeOf(ctx context.Context, e *env.Env, h factory.HostArgument) (hostkey.S
 func trustHost(ctx context.Context, e *env.Env, h factory.HostArgument, by ssh.Confirmation) error {
 	connector := e.Connector()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		connector.Ask = env.AskHostKey(e.Call)
+		connector.Ask = env.AskHostKey(e.Call.Call)
 	}
 	// Ignore any existing pin for the target, because the person is about to confirm its current key. Jump hosts
 	// must still match their pins.
@@ -143,7 +143,7 @@ func trustHost(ctx context.Context, e *env.Env, h factory.HostArgument, by ssh.C
 }
 
 func trusted(e *env.Env, peer *ssh.Peer, what string) error {
-	if err := factory.Of(e.Call).NoteForTeam(pinChange(peer.Place)); err != nil {
+	if err := e.Call.Factory.NoteForTeam(pinChange(peer.Place)); err != nil {
 		return err
 	}
 	if e.Call.WantsJSON() {

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -25,15 +26,15 @@ func cleanCommand(via reach.Reach) *command.Command {
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),
-		Run:        func(ctx context.Context, c *command.Call) error { return runClean(ctx, c, via, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runClean(ctx, c, via, opts) }),
 	}
 }
 
-func runClean(ctx context.Context, c *command.Call, via reach.Reach, opts cleanOptions) error {
+func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanOptions) error {
 	if err := checkWorkspaceName(opts.name); err != nil {
 		return err
 	}
-	env, err := readScriptVariables(c, opts.variables)
+	env, err := readScriptVariables(c.Call, opts.variables)
 	if err != nil {
 		return err
 	}

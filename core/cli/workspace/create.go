@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -77,7 +78,7 @@ git and all tools for the scripts must be installed on the machine.`,
 			scriptVariablesFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runCreate(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCreate(ctx, c, via, opts) }),
 	}
 }
 
@@ -106,11 +107,11 @@ func (opts *createOptions) check() error {
 	return nil
 }
 
-func runCreate(ctx context.Context, c *command.Call, via reach.Reach, opts createOptions) error {
+func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts createOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	request, err := workspaceRequest(c, opts)
+	request, err := workspaceRequest(c.Call, opts)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/screen"
@@ -30,12 +31,12 @@ With several machines, --json prints one result for each machine, with its works
 field document. --jsonl prints the workspaces of a machine, one per line, and then its result.`,
 		Max:   -1,
 		Flags: command.ListFlags().With(workspaceLsSpec.Flags()...),
-		Run:   func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, via) },
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via) }),
 	}
 }
 
-func runLs(ctx context.Context, c *command.Call, via reach.Reach) error {
-	selection, err := workspaceLsSpec.Parse(c)
+func runLs(ctx context.Context, c *factory.Call, via reach.Reach) error {
+	selection, err := workspaceLsSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach) error {
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listWorkspaces(ctx, one, via)
 	}
-	table := func(done []fanout.Done) error { return printWorkspaces(c, done, true) }
+	table := func(done []fanout.Done) error { return printWorkspaces(c.Call, done, true) }
 	return selection.Each(ctx, c, machines, list, table)
 }
 

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -39,15 +40,15 @@ NAME@SUFFIX, and this command deletes it under that name.`,
 			scriptVariablesFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runRm(ctx, c, via, opts) },
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
 	}
 }
 
-func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions) error {
+func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions) error {
 	if err := checkWorkspaceName(opts.name); err != nil && !wire.IsKeptName(opts.name) {
 		return err
 	}
-	env, err := readScriptVariables(c, opts.variables)
+	env, err := readScriptVariables(c.Call, opts.variables)
 	if err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions
 		return err
 	}
 	defer stopSSHAgent()
-	discard, err := mayDiscard(ctx, c, agent, opts)
+	discard, err := mayDiscard(ctx, c.Call, agent, opts)
 	if err != nil {
 		return err
 	}
@@ -78,8 +79,8 @@ func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions
 	}
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s is removed, but had work that exists nowhere else:", opts.name)
-		noteUnsaved(c, removed.Unsaved)
-		noteKept(c, agent.One.Label(), *kept)
+		noteUnsaved(c.Call, removed.Unsaved)
+		noteKept(c.Call, agent.One.Label(), *kept)
 	}
 	return nil
 }

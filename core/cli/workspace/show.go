@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -22,11 +23,11 @@ func showCommand(via reach.Reach) *command.Command {
 		Min:     2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false),
-		Run:        func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, via, opts) },
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, opts) }),
 	}
 }
 
-func runShow(ctx context.Context, c *command.Call, via reach.Reach, opts showOptions) error {
+func runShow(ctx context.Context, c *factory.Call, via reach.Reach, opts showOptions) error {
 	if err := checkWorkspaceName(opts.name); err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach, opts showOpt
 	if c.WantsJSON() {
 		return c.Print(agent.One.About(workspace))
 	}
-	return showWorkspace(c, workspace)
+	return showWorkspace(c.Call, workspace)
 }
 
 func showWorkspace(c *command.Call, w *wire.Workspace) error {

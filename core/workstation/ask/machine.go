@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -15,7 +15,7 @@ import (
 
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
 func FindAtPlane(client *planeclient.Client) fanout.Find {
-	return func(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
+	return func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 		m, err := fanout.Undisputed(ctx, c, client, word)
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}

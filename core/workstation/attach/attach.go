@@ -52,7 +52,7 @@ func (s Streams) isTyped(c *command.Call) bool {
 
 // isWatched reports whether all output of the session goes straight to a person's terminal.
 func (s Streams) isWatched(one *fanout.One) bool {
-	if !s.Pty && !s.Persist && (!s.isTyped(one.Call) || one.NoInput()) { // such as a CI job, whose log has a terminal
+	if !s.Pty && !s.Persist && (!s.isTyped(one.Call.Call) || one.NoInput()) { // such as a CI job, whose log has a terminal
 		return false
 	}
 	stderr := s.Pty || s.HadPTY || command.IsTerminal(one.Err) || s.Client&quick.StderrTerminal != 0
@@ -76,7 +76,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	c := agent.One.Call
 	ctx, disconnect := context.WithCancelCause(context.WithoutCancel(parent))
 	defer disconnect(nil)
-	forwarded, stopSignals := catchSignals(c, streams, disconnect)
+	forwarded, stopSignals := catchSignals(c.Call, streams, disconnect)
 	defer stopSignals()
 	if err := parent.Err(); err != nil {
 		return err // the interrupt came before the command was started
@@ -94,7 +94,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	if local.Watched && !streams.Complete {
 		local.Skipped = missed.skip
 	}
-	status := NewStatusLine(c, agent.Target.Name())
+	status := NewStatusLine(c.Call, agent.Target.Name())
 	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
 	switch {
@@ -103,7 +103,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		// A pipe may lead to the terminal, as tee does, and the terminal would then answer old queries.
 		local.Terminal = local.Terminal || (streams.FromOldest && !isFile(agent.One.Out))
 		var err error
-		if restoreTerminal, err = terminal(c, &local, streams.DetachKey, status, disconnect); err != nil {
+		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, status, disconnect); err != nil {
 			return err
 		}
 		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
@@ -246,7 +246,7 @@ func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 	if withShell != "" {
 		one.Notef("hint: %s\n      %s", noShell, withShell)
 	} else if exit.Code == noProgram {
-		suggestProfile(one.Call, exit.Error)
+		suggestProfile(one.Call.Call, exit.Error)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -28,13 +29,13 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet starts the command without a shell; to use one:\n      fleet exec web-1 -- sh -c 'ls | wc -l'\n",
 		"lss":        "fleet: web-1: no such program\n",
 	} {
-		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: func(ctx context.Context, c *command.Call) error {
+		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
 				var exit frame.ExitStatus
 				exit.Code, exit.Error = 127, "no such program"
 				return &exit, nil
 			})
-		}}}}
+		})}}}
 		var errOut strings.Builder
 		exit := app.Main([]string{"fleet", "exec", "web-1", "--", word}, command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
 		if exit != 127 || errOut.String() != want {

@@ -4,7 +4,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/install/compose"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/keyring"
 )
 
@@ -20,8 +19,8 @@ func (e *Env) Artifacts() (*compose.Composer, error) {
 
 // artifactKey returns the key that signs an artifact with plugins.
 func (e *Env) artifactKey() (ssh.Signer, func(), error) {
-	plane, _ := factory.Of(e.Call).Plane() // a person who is not logged in can install too
-	key, release, err := keyring.Login(e.Call, "--sign-key", e.SignKey, plane)
+	plane, _ := e.Call.Factory.Plane() // a person who is not logged in can install too
+	key, release, err := keyring.Login(e.Call.Call, "--sign-key", e.SignKey, plane)
 	if err == nil && keyring.NeedsTouch(key) {
 		e.Call.Notef("touch your security key %s to sign the agent with its plugins", ssh.FingerprintSHA256(key.PublicKey()))
 	}

@@ -57,7 +57,7 @@ func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
 }
 
 // Find interprets a HOST argument, which can be the name of a machine.
-func (d *Destination) Find(ctx context.Context, c *command.Call, word string) (factory.HostArgument, error) {
+func (d *Destination) Find(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
 	return factory.FindHost(ctx, c, word, d.Ssh.Absolute())
 }
 

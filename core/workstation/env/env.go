@@ -12,7 +12,6 @@ import (
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/compose"
@@ -37,7 +36,7 @@ import (
 // Env holds the dependencies that fleet-host's commands share.
 type Env struct {
 	build     Build
-	Call      *command.Call
+	Call      *factory.Call
 	Dirs      operator.Dirs
 	stateDir  string
 	Catalog   *plugin.Catalog
@@ -54,8 +53,8 @@ type Env struct {
 
 // With returns the Run function for a command that needs the person's directories. If the first argument turns out
 // to be an unknown host name, the error suggests machines with similar names.
-func With(b Build, run func(context.Context, *Env, *command.Call) error) func(context.Context, *command.Call) error {
-	return func(ctx context.Context, c *command.Call) error {
+func With(b Build, run func(context.Context, *Env, *factory.Call) error) func(context.Context, *factory.Call) error {
+	return func(ctx context.Context, c *factory.Call) error {
 		e, err := New(b, c)
 		if err != nil {
 			return err
@@ -67,8 +66,8 @@ func With(b Build, run func(context.Context, *Env, *command.Call) error) func(co
 }
 
 // New returns the Env of a command. The caller must close it.
-func New(b Build, c *command.Call) (*Env, error) {
-	e := &Env{build: b, Call: c, Dirs: factory.Of(c).Dirs, Resolver: operator.SSHResolver(c.Getenv)}
+func New(b Build, c *factory.Call) (*Env, error) {
+	e := &Env{build: b, Call: c, Dirs: c.Factory.Dirs, Resolver: operator.SSHResolver(c.Getenv)}
 	var err error
 	if e.stateDir, err = e.Dirs.State(); err != nil {
 		return nil, err
@@ -83,7 +82,7 @@ func New(b Build, c *command.Call) (*Env, error) {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
 	log := hclog.NewNullLogger()
-	if cmdflags.GlobalsOf(c).Verbose {
+	if cmdflags.GlobalsOf(c.Call).Verbose {
 		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
 	}
 	e.Catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
@@ -109,7 +108,7 @@ func (e *Env) serviceManager(ctx context.Context, name string) (register.Manager
 }
 
 // Notef prints a message only if -v is set.
-func (e *Env) Notef(format string, args ...any) { cmdflags.Verbosef(e.Call, format, args...) }
+func (e *Env) Notef(format string, args ...any) { cmdflags.Verbosef(e.Call.Call, format, args...) }
 
 // Signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the person
 // added.
@@ -195,7 +194,7 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 		in.PlaneURL = p.URL()
 		in.RootsPEM = p.RootsPEM()
 		if client != nil {
-			in.Plane, in.Whoami = keyring.Admitter{Client: client, Call: e.Call, Plane: p}, client.Whoami
+			in.Plane, in.Whoami = keyring.Admitter{Client: client, Call: e.Call.Call, Plane: p}, client.Whoami
 		}
 		in.PersonKey = p.Login().PublicKey()
 		if p.Team() != nil {
@@ -206,7 +205,7 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 }
 
 func (e *Env) sudoWithPassword(ctx context.Context, c *ssh.Conn) error {
-	return factory.Of(e.Call).Sudo.Answer(ctx, sudo.Request{
+	return e.Call.Factory.Sudo.Answer(ctx, sudo.Request{
 		Host: sudo.Host{Login: c.Config.String(), Key: c.Fingerprint()},
 		All:  func() []sudo.Host { return append(reach.SelectedSudoHosts(ctx, e.Call), e.SudoHosts...) },
 		Try:  func(password *wire.SudoPassword) error { return c.BecomeRoot(ctx, password) },
@@ -246,7 +245,7 @@ type Build struct {
 
 // LinkInstaller returns an installer that runs commands of agentd over the links of the selected plane. It needs no login.
 func (e *Env) LinkInstaller() (*install.Env, error) {
-	p, err := factory.Of(e.Call).Plane()
+	p, err := e.Call.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}

@@ -96,7 +96,7 @@ func (f *Factory) changeSigner(p *operator.Plane) planeclient.Sign {
 		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
 			f.call.Notef("touch your security key to sign this change")
 		}
-		return keyring.SignChange(f.call, p, nonce, change, touch)
+		return keyring.SignChange(f.call.Call, p, nonce, change, touch)
 	}
 }
 

@@ -45,7 +45,7 @@ func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
 	}
 	usage, err := f.DepotUsageAt(ctx, *place)
 	if err != nil {
-		cmdflags.Verbosef(f.call, "cannot tell how full the depot is: %v", err)
+		cmdflags.Verbosef(f.call.Call, "cannot tell how full the depot is: %v", err)
 		return nil
 	}
 	return &usage

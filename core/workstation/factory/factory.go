@@ -1,6 +1,6 @@
 // Package factory gives a command its identity, its state and its connections, as the Factory of gh does.
 //
-// Each command has one Factory, in command.Call.Factory. It keeps these invariants:
+// Each command has one Factory, which it receives in its Call. It keeps these invariants:
 //
 //   - Who is acting is decided once, before the command runs. A job with an invitation never gets the account's state.
 //   - There are two ways to open the plane. Plane returns its local state, and Connect adds the authenticated client.
@@ -31,7 +31,7 @@ type Factory struct {
 	// Sudo has the person's sudo password, once a host has asked for it.
 	Sudo *sudo.Keeper
 
-	call      *command.Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
+	call      *Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
 	globals   cmdflags.Globals
 	shared    operator.Shared
 	views     teamViews
@@ -49,7 +49,8 @@ type Factory struct {
 
 // New resolves who is acting. It contacts no server. The caller must close the result.
 func New(c *command.Call) *Factory {
-	f := &Factory{Dirs: operator.DirsOf(c.Getenv), call: c, globals: cmdflags.GlobalsOf(c)}
+	f := &Factory{Dirs: operator.DirsOf(c.Getenv), globals: cmdflags.GlobalsOf(c)}
+	f.call = &Call{Call: c, Factory: f}
 	f.views.byDir = map[string]*teamdir.View{}
 	f.clients.planes = map[server]*planeclient.Client{}
 	f.clients.depots = map[server]*depot.Client{}
@@ -63,14 +64,6 @@ func New(c *command.Call) *Factory {
 	}
 	f.Sudo = &sudo.Keeper{Person: sudo.Prompter{Call: c, Screen: &f.Screen}, Dirs: f.Dirs}
 	return f
-}
-
-// Of returns the factory of a command. A call that runs no command, as in completion, gets a new one.
-func Of(c *command.Call) *Factory {
-	if f, has := c.Factory.(*Factory); has {
-		return f
-	}
-	return New(c)
 }
 
 // Changed returns the plane for which the command has changed something that its team shares, or nil.

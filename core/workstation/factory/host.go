@@ -26,12 +26,12 @@ type HostArgument struct {
 // name or ID of a linked machine, the result comes from that machine's link. There are two exceptions, in
 // which the argument remains an SSH destination: the SSH configuration has a host with that name, or an ssh
 // flag other than -i is given.
-func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig.Flags) (HostArgument, error) {
+func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) (HostArgument, error) {
 	typed, route := HostArgument{Destination: word, Flags: flags}, flags
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
 		return typed, nil
 	}
-	p, err := Of(c).optionalPlane()
+	p, err := c.Factory.optionalPlane()
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}
@@ -65,11 +65,11 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 // ExplainHost adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
 // machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
 // machine can choose its own name.
-func ExplainHost(c *command.Call, word string, err error) error {
+func ExplainHost(c *Call, word string, err error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
 		return err
 	}
-	p, noPlane := Of(c).Dirs.OpenPlane(cmdflags.GlobalsOf(c).Plane)
+	p, noPlane := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if noPlane != nil {
 		return err
 	}

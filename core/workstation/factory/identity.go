@@ -49,8 +49,8 @@ func (who Identity) JobKey() *keyring.Source {
 }
 
 // SigningKey returns the key that signs for a command. "named" is the value of --sign-key. The caller must close the key.
-func SigningKey(c *command.Call, p *operator.Plane, named string) *keyring.Key {
-	return &keyring.Key{Call: c, Plane: p, Source: Of(c).Identity.signingKey(p, named)}
+func SigningKey(c *Call, p *operator.Plane, named string) *keyring.Key {
+	return &keyring.Key{Call: c.Call, Plane: p, Source: c.Factory.Identity.signingKey(p, named)}
 }
 
 func (who Identity) signingKey(p *operator.Plane, named string) *keyring.Source {

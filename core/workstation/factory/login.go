@@ -76,11 +76,11 @@ func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) erro
 	}
 	isUnnamed := f.Identity.variableKey == nil && source != f.Identity.flagKey
 	if isUnnamed || source.Fingerprint() == p.Login().Key() {
-		if lasts, err := sessionLasts(f.call, p, client); lasts || err != nil {
+		if lasts, err := sessionLasts(f.call.Call, p, client); lasts || err != nil {
 			return err
 		}
 	}
-	key, done, err := source.Open(f.call, p)
+	key, done, err := source.Open(f.call.Call, p)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) erro
 	if err := f.Identity.checkJobKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
 		return err
 	}
-	if err := logIn(f.call, p, client, key); err != nil || isUnnamed {
+	if err := logIn(f.call.Call, p, client, key); err != nil || isUnnamed {
 		return err
 	}
 	return p.Login().SetKeyFile(source.File())
@@ -172,7 +172,7 @@ func (f *Factory) RenewLogin() error {
 	if err != nil {
 		return err
 	}
-	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.call, p)
+	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.call.Call, p)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (f *Factory) RenewLogin() error {
 	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().Key() {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key of your last login").WithSteps(remedy.Fix("", "login", p.URL()))
 	}
-	return logIn(f.call, p, client, key)
+	return logIn(f.call.Call, p, client, key)
 }
 
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.

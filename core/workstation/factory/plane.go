@@ -73,7 +73,7 @@ func (f *Factory) namedTeam() (string, error) {
 	case job != nil && job.Directory != nil:
 		return f.Dirs.TeamCopy(job.Directory.Team)
 	case f.globals.Team != "":
-		return cmdflags.TeamDir(f.call, f.globals.Team)
+		return cmdflags.TeamDir(f.call.Call, f.globals.Team)
 	case job != nil:
 		return "", fault.Usagef("the team of %s keeps its directory in git", InviteVariable).
 			WithSteps(remedy.Fix("check the directory out, and set FLEET_TEAM to it"))

@@ -11,8 +11,8 @@ import (
 
 // Settings returns the effective value of each global flag, and where that value was set. "further" lists
 // additional flags to include. Settings does not contact the plane.
-func Settings(c *command.Call, further ...command.Flag) ([]wire.Setting, error) {
-	d := Of(c).Dirs
+func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
+	d := c.Factory.Dirs
 	_, files, err := operator.ReadSettings(d)
 	if err != nil {
 		return nil, err

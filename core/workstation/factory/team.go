@@ -43,7 +43,7 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		if v, err = f.Dirs.TeamAt(dir); err != nil {
 			return nil, err
 		}
-		NoteTeamProblems(f.call, v)
+		NoteTeamProblems(f.call.Call, v)
 	}
 	if v == nil {
 		return nil, fmt.Errorf("this computer has not read the team's directory %s", dir)
@@ -98,9 +98,9 @@ func (f *Factory) NoteForTeam(change operator.TeamChange) error {
 }
 
 // TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
-func TeamSession(c *command.Call, p *operator.Plane, signKey string) team.Session {
-	f := Of(c)
-	return f.session(c, p, f.Identity.signingKey(p, signKey))
+func TeamSession(c *Call, p *operator.Plane, signKey string) team.Session {
+	f := c.Factory
+	return f.session(c.Call, p, f.Identity.signingKey(p, signKey))
 }
 
 func (f *Factory) session(c *command.Call, p *operator.Plane, key *keyring.Source) team.Session {
@@ -120,7 +120,7 @@ func (f *Factory) session(c *command.Call, p *operator.Plane, key *keyring.Sourc
 
 // ownSession returns a session with the key that the command shows to the depot.
 func (f *Factory) ownSession(p *operator.Plane) team.Session {
-	return f.session(f.call, p, f.Identity.depotKey(p))
+	return f.session(f.call.Call, p, f.Identity.depotKey(p))
 }
 
 // touchingKey asks for each touch of a security key.

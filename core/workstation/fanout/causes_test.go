@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -91,8 +92,8 @@ type wideTerminal struct{ strings.Builder }
 
 func (*wideTerminal) TerminalWidth() int { return 100 }
 
-func callOn(terminal io.Writer) *command.Call {
-	return &command.Call{Stdout: command.NewText(terminal), Stderr: command.NewText(terminal), Getenv: func(string) string { return "" }}
+func callOn(terminal io.Writer) *factory.Call {
+	return factory.CallOf(&command.Call{Stdout: command.NewText(terminal), Stderr: command.NewText(terminal), Getenv: func(string) string { return "" }})
 }
 
 func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {

@@ -87,10 +87,10 @@ func (c *console) lockToDraw() (unlock func()) {
 }
 
 // screenOf returns the lock that a command's questions hold, or nil.
-func screenOf(c *command.Call) sync.Locker {
+func screenOf(c *factory.Call) sync.Locker {
 	_, isFile := c.Stderr.Raw().(*os.File) // another console would take the lock a second time
-	if f, has := c.Factory.(*factory.Factory); has && isFile && command.IsTerminal(c.Stderr) {
-		return &f.Screen
+	if isFile && command.IsTerminal(c.Stderr) {
+		return &c.Factory.Screen
 	}
 	return nil
 }

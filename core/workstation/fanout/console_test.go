@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/factory"
 )
 
 // screen passes for a terminal, and records what it gets.
@@ -37,7 +38,7 @@ func TestCountNeverErasesOutputOfOneMachine(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var shown screen
 			c := &command.Call{Stdout: command.NewText(&shown), Stderr: command.NewText(&shown), Getenv: func(string) string { return "" }}
-			r := NewReport(c, machines(1), Layout{Streams: true, Live: true, Redundant: regexp.MustCompile(`^note\n$`)})
+			r := NewReport(factory.CallOf(c), machines(1), Layout{Streams: true, Live: true, Redundant: regexp.MustCompile(`^note\n$`)})
 			one, _ := r.One(0)
 			r.SetCount("N")
 			for _, text := range test.writes {

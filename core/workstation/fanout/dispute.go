@@ -14,16 +14,16 @@ import (
 )
 
 // Undisputed is like AtPlane with abbreviations, but refuses a name that a link uses for another machine.
-func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client, word string) (wire.Machine, error) {
+func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client, word string) (wire.Machine, error) {
 	m, err := lookup.AtPlane(ctx, client, word, false)
 	if err != nil {
 		return m, err
 	}
 	if m.Name != word {
-		NoteFullName(c, word, lookup.Machine{ID: m.ID, Name: m.Name})
+		NoteFullName(c.Call, word, lookup.Machine{ID: m.ID, Name: m.Name})
 		return m, nil
 	}
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return m, err
 	}
@@ -31,8 +31,8 @@ func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client
 }
 
 // checkRecorded is CheckLinkName for a command that does not need the plane.
-func checkRecorded(ctx context.Context, c *command.Call, l operator.Link) error {
-	p, err := factory.Of(c).Plane()
+func checkRecorded(ctx context.Context, c *factory.Call, l operator.Link) error {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func checkRecorded(ctx context.Context, c *command.Call, l operator.Link) error 
 	if dispute == nil {
 		return nil
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return dispute
 	}

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -21,7 +22,7 @@ type Done struct {
 
 // Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
-func (s *Selection) Each(ctx context.Context, c *command.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
+func (s *Selection) Each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
 	if s.DryRun && !s.Spec.Previews {
 		do, table = s.wouldDo, nil
 	}
@@ -53,12 +54,12 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 	sel := &Selection{Pace: pace, Spec: s, many: true}
 	call := *c
 	call.JSONLines = c.JSONLines || !c.JSON && !command.IsTerminal(c.Stdout)
-	return sel.Each(ctx, &call, machines, do, nil)
+	return sel.Each(ctx, factory.CallOf(&call), machines, do, nil)
 }
 
 // wouldDo is the Do function for a dry run. It describes the action without connecting.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
-	if s.Spec.Linked && o.Link == nil && !cmdflags.MeetingOptionsOf(o.Call).ViaDepot {
+	if s.Spec.Linked && o.Link == nil && !cmdflags.MeetingOptionsOf(o.Call.Call).ViaDepot {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
 	words := "would " + s.Spec.Does
@@ -76,7 +77,7 @@ type resultDoc struct {
 }
 
 // single calls do() when the command line names exactly one machine.
-func (s *Selection) single(ctx context.Context, c *command.Call, m lookup.Machine, do Do) error {
+func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machine, do Do) error {
 	o := Alone(c, m)
 	flush := func() error { return nil }
 	streams := s.Spec.Streams && c.JSONLines
@@ -103,7 +104,7 @@ func (s *Selection) single(ctx context.Context, c *command.Call, m lookup.Machin
 	case c.WantsJSON():
 		printed = c.Print(resultDoc{wire.SchemaResult, res})
 	case what.Show != nil:
-		printed = what.Show(c)
+		printed = what.Show(c.Call)
 	default:
 		c.Notef("%s: %s", m.Label(), what.Words)
 	}
@@ -131,7 +132,7 @@ func (s *Selection) resultOf(what Outcome, err error) Result {
 }
 
 // each is Each for a list of machines.
-func (s *Selection) each(ctx context.Context, c *command.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
+func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
 	layout := Layout{Prefixed: true, Group: s.Group, Streams: s.Spec.Streams && (!c.JSON || s.Spec.Ends), Live: !s.Spec.Streams || s.Spec.Ends, Successes: AsSorted}
 	switch {
 	case table != nil:

@@ -81,7 +81,7 @@ type Spec struct {
 // through the embedded Call is prefixed with the machine's name.
 type One struct {
 	lookup.Machine
-	*command.Call
+	*factory.Call
 	// Out and Err receive the machine's output. They do not escape control characters.
 	Out, Err io.Writer
 	// Cause takes the reason for an Outcome.Exit other than 0, so that machines with the same reason share one message.
@@ -95,7 +95,7 @@ type ExitCause struct {
 }
 
 // Alone returns the per-machine state for a command that runs on only one machine.
-func Alone(c *command.Call, m lookup.Machine) *One {
+func Alone(c *factory.Call, m lookup.Machine) *One {
 	return &One{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
 }
 
@@ -142,15 +142,15 @@ var withoutSSH = map[string]string{
 }
 
 // NoDestination returns the error that command c reports when a machine has no link.
-func NoDestination(c *command.Call, m lookup.Machine) error {
+func NoDestination(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
-	if p, err := factory.Of(c).Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
+	if p, err := c.Factory.Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
 		hint = view.PullHint + "\n" + hint
 	}
-	if instead := withoutSSHHint(c, name); instead != "" {
+	if instead := withoutSSHHint(c.Call, name); instead != "" {
 		hint += "\nwithout SSH: " + instead
 		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
 			hint += ": " + c.Again(orOrderFlag)

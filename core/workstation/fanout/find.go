@@ -13,15 +13,15 @@ import (
 )
 
 // Find resolves a MACHINE argument to a machine.
-type Find func(ctx context.Context, c *command.Call, word string) (lookup.Machine, error)
+type Find func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error)
 
 // Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
 // has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
-func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
+func Linked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	m, err := findLinked(ctx, c, word)
 	if err == nil {
-		NoteFullName(c, word, m)
+		NoteFullName(c.Call, word, m)
 	}
 	return m, err
 }
@@ -33,8 +33,8 @@ func NoteFullName(c *command.Call, word string, m lookup.Machine) {
 	}
 }
 
-func findLinked(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
-	p, err := fetchUnlessLinked(factory.Of(c), word)
+func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, err := fetchUnlessLinked(c.Factory, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -50,7 +50,7 @@ func findLinked(ctx context.Context, c *command.Call, word string) (lookup.Machi
 	}
 	l, found, several := p.Links().Find(word, false)
 	begins := found || several != nil
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		if begins {
 			return lookup.Machine{}, unsure(word, l, several, err)
@@ -103,8 +103,8 @@ func ofLink(l operator.Link) lookup.Machine {
 
 // LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
-func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
-	p, err := fetchUnlessLinked(factory.Of(c), word)
+func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, err := fetchUnlessLinked(c.Factory, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -115,7 +115,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Ma
 	if found && l.Machine == word {
 		return ofLink(l), nil
 	}
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		if found {
 			return lookup.Machine{}, err

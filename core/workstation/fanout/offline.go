@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
@@ -15,9 +14,9 @@ import (
 
 // listedLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
 // if only the plane can answer, or if nothing matches.
-func (s *Selection) listedLocally(c *command.Call, outage *fault.Error) ([]lookup.Machine, error) {
-	factory.Of(c).FetchTeam() // a colleague may have changed labels
-	p, err := factory.Of(c).Plane()
+func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
+	c.Factory.FetchTeam() // a colleague may have changed labels
+	p, err := c.Factory.Plane()
 	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
 		return nil, outage
 	}

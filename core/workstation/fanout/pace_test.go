@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -53,7 +54,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 				return Outcome{}, map[string]error{"f": io.EOF, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
 			}
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
-			report := NewReport(call, machines, Layout{})
+			report := NewReport(factory.CallOf(call), machines, Layout{})
 			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
 			began := time.Now()
 			unreached := selection.WhereReached(t.Context(), report, order, do)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -104,10 +105,10 @@ type row struct {
 const widest = 28
 
 // NewReport returns a report about these machines, in this sequence.
-func NewReport(c *command.Call, machines []lookup.Machine, layout Layout) *Report {
+func NewReport(c *factory.Call, machines []lookup.Machine, layout Layout) *Report {
 	live := layout.Live && command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !c.WantsJSON()
 	r := &Report{
-		console:   &console{call: c, live: live, screen: screenOf(c)},
+		console:   &console{call: c.Call, live: live, screen: screenOf(c)},
 		layout:    layout,
 		namesakes: map[string]int{},
 		sum:       wire.Summary{Schema: wire.SchemaSummary},
@@ -160,11 +161,11 @@ func (r *Report) Counts() wire.Summary {
 }
 
 // Notes returns the call with streams that do not disturb the live count.
-func (r *Report) Notes() *command.Call {
+func (r *Report) Notes() *factory.Call {
 	c := *r.call
 	c.Stdout = command.NewText(r.stdout())
 	c.Stderr = r.call.Stderr.Through(r.stderr())
-	return &c
+	return factory.CallOf(&c)
 }
 
 // One returns the streams of machine i, and the function that writes their unfinished lines.

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -45,15 +46,15 @@ func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 	t.Helper()
 	app := &command.App{Name: "fleet", Commands: []*command.Command{{
 		Name: "do", Args: "MACHINE", Max: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExit: u.spec.FailureExit,
-		Run: func(ctx context.Context, c *command.Call) error {
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			ctx, u.cancel = context.WithCancel(ctx)
 			defer u.cancel()
-			sel, err := u.spec.Parse(c)
+			sel, err := u.spec.Parse(c.Call)
 			if err != nil {
 				return err
 			}
 			return sel.Each(ctx, c, u.machines, u.do, u.table)
-		}}}}
+		})}}}
 	var o, e bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }}
 	if u.stdout != nil {
@@ -299,7 +300,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 // The name comes from the plane, and people copy the command from the hint into their shell.
 func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
-	if f := fault.Of(NoDestination(&command.Call{Getenv: func(string) string { return "" }}, m)); f.Hint != "fleet host link 'web; reboot' HOST" {
+	if f := fault.Of(NoDestination(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}), m)); f.Hint != "fleet host link 'web; reboot' HOST" {
 		t.Error(f.Hint)
 	}
 }

@@ -158,8 +158,8 @@ func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string
 
 // Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
 // argument names no machine. A selector that matches no machine is not an error.
-func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([]lookup.Machine, error) {
-	if err := s.words.ReadInput(c); err != nil {
+func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([]lookup.Machine, error) {
+	if err := s.words.ReadInput(c.Call); err != nil {
 		return nil, err
 	}
 	out, err := s.listed(ctx, c)
@@ -202,7 +202,7 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	if out, err = s.withoutExceptions(ctx, c, out, find); err != nil {
 		return nil, err
 	}
-	out = s.withoutUnlinked(c, out)
+	out = s.withoutUnlinked(c.Call, out)
 	s.resolve(len(out))
 	return out, nil
 }
@@ -231,7 +231,7 @@ func checkExact(word string, m lookup.Machine, err error) error {
 }
 
 // listed returns the machines that the selector and the patterns match.
-func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machine, error) {
+func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machine, error) {
 	filter := s.Filter()
 	if filter == nil {
 		return nil, nil
@@ -244,8 +244,8 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machi
 	return machines, err
 }
 
-func (s *Selection) listedByPlane(ctx context.Context, c *command.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
-	p, client, err := factory.Of(c).Connect()
+func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
+	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return nil, err
 	}
@@ -254,9 +254,9 @@ func (s *Selection) listedByPlane(ctx context.Context, c *command.Call, filter *
 	if err != nil {
 		return nil, err
 	}
-	NoteSelector(ctx, c, client, s.filter, len(list))
+	NoteSelector(ctx, c.Call, client, s.filter, len(list))
 	if !s.Spec.ReadsOnly && len(list) > 0 {
-		NoteFacts(c, s.filter)
+		NoteFacts(c.Call, s.filter)
 	}
 	for _, pattern := range s.words.Patterns {
 		if !s.bySelector() && !s.IgnoreMissing && !slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
@@ -264,7 +264,7 @@ func (s *Selection) listedByPlane(ctx context.Context, c *command.Call, filter *
 		}
 	}
 	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.Links().Has(m.ID) }) {
-		factory.Of(c).FetchTeam() // the planes of one command share their links
+		c.Factory.FetchTeam() // the planes of one command share their links
 	}
 	machines, err := lookup.WithLinks(p, list)
 	for i := range machines {
@@ -275,7 +275,7 @@ func (s *Selection) listedByPlane(ctx context.Context, c *command.Call, filter *
 
 // withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant
 // would be changed.
-func (s *Selection) withoutExceptions(ctx context.Context, c *command.Call, machines []lookup.Machine, find Find) ([]lookup.Machine, error) {
+func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, machines []lookup.Machine, find Find) ([]lookup.Machine, error) {
 	known := map[string]bool{}
 	for _, word := range s.words.Exact {
 		known[word] = true

@@ -52,7 +52,7 @@ func (r *Report) Conclude(end Ending) error {
 		err = c.Print(wire.Results{Schema: wire.SchemaResults, Results: r.Results(), OK: sum.OK, Failed: sum.Failed,
 			NotBegun: sum.NotBegun, Waiting: sum.Waiting, Batch: sum.Batch})
 	default:
-		err = end.Text(c, r.Left())
+		err = end.Text(c.Call, r.Left())
 	}
 	return cmp.Or(r.Broken(), err)
 }

@@ -19,16 +19,16 @@ func needsLogin(err error) bool {
 }
 
 // offersLogin reports whether a new login would fix an error, and a person can agree to it.
-func (m *meeter) offersLogin(ctx context.Context, c *command.Call, err error) bool {
-	return needsLogin(err) && c.Interactive() && !c.WantsJSON() && fanout.Selected(ctx) == nil && factory.Of(c).CanRenewLogin()
+func (m *meeter) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
+	return needsLogin(err) && c.Interactive() && !c.WantsJSON() && fanout.Selected(ctx) == nil && c.Factory.CanRenewLogin()
 }
 
 // withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
-func (m *meeter) withLogin(ctx context.Context, c *command.Call, try func() error) error {
-	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c) {
+func (m *meeter) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
+	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
 		return err
 	}
-	err := factory.Of(c).RenewLogin()
+	err := c.Factory.RenewLogin()
 	m.mayLogIn.Store(reach.Unreachable(err))
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (m *meeter) agreesToLogin(ctx context.Context, c *command.Call) bool {
 	return yes
 }
 
-func (m *meeter) meetWithLogin(ctx context.Context, c *command.Call, machine lookup.Machine) (t *target, err error) {
+func (m *meeter) meetWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *target, err error) {
 	err = m.withLogin(ctx, c, func() (err error) {
 		t, err = m.meet(ctx, c, machine)
 		return err
@@ -57,7 +57,7 @@ func (m *meeter) meetWithLogin(ctx context.Context, c *command.Call, machine loo
 	return t, err
 }
 
-func (m *meeter) findWithLogin(ctx context.Context, c *command.Call, word string) (machine lookup.Machine, err error) {
+func (m *meeter) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
 	if !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return m.find(ctx, c, word)
 	}

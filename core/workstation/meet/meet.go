@@ -78,20 +78,20 @@ type meeter struct {
 }
 
 // wantsMeeting reports whether the command meets a machine, instead of using its link.
-func wantsMeeting(ctx context.Context, c *command.Call, m lookup.Machine) bool {
-	if cmdflags.MeetingOptionsOf(c).ViaDepot {
+func wantsMeeting(ctx context.Context, c *factory.Call, m lookup.Machine) bool {
+	if cmdflags.MeetingOptionsOf(c.Call).ViaDepot {
 		return true
 	}
 	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
 		return false
 	}
-	chosen, err := factory.Of(c).MeetingDepot()
+	chosen, err := c.Factory.MeetingDepot()
 	return err != nil || chosen != nil
 }
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
-func (m *meeter) find(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
-	p, err := factory.Of(c).Plane()
+func (m *meeter) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, err := c.Factory.Plane()
 	if err != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
@@ -114,11 +114,11 @@ func (m *meeter) find(ctx context.Context, c *command.Call, word string) (lookup
 }
 
 // openClient sets m.client. The caller holds m.mu.
-func (m *meeter) openClient(c *command.Call) error {
+func (m *meeter) openClient(c *factory.Call) error {
 	if m.client != nil && !m.stale {
 		return nil
 	}
-	client, err := ordering.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c).SignKey)
+	client, err := ordering.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c.Call).SignKey)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (m *meeter) openClient(c *command.Call) error {
 var errNotInMux = errors.New("the mux asks for no meeting")
 
 // open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
-func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machine) (reach.Target, error) {
+func (m *meeter) open(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
 	if !wantsMeeting(ctx, c, machine) {
 		t, err := m.openLink(ctx, c, machine)
 		if err != nil || !m.isLockedOut(ctx, c, machine, t) {
@@ -157,8 +157,8 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machi
 }
 
 // meet connects at the stored meeting, or else at a new one.
-func (m *meeter) meet(ctx context.Context, c *command.Call, machine lookup.Machine) (*target, error) {
-	p, err := factory.Of(c).Plane()
+func (m *meeter) meet(ctx context.Context, c *factory.Call, machine lookup.Machine) (*target, error) {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
@@ -187,12 +187,12 @@ func (m *meeter) meet(ctx context.Context, c *command.Call, machine lookup.Machi
 const retryLoginAfter = 5 * time.Minute
 
 // isLockedOut reports whether a member at a terminal needs a meeting, because the link leads to a colleague's account.
-func (m *meeter) isLockedOut(ctx context.Context, c *command.Call, machine lookup.Machine, t reach.Target) bool {
+func (m *meeter) isLockedOut(ctx context.Context, c *factory.Call, machine lookup.Machine, t reach.Target) bool {
 	// The mux runs a command only over a connection that is open.
 	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return false
 	}
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil || p.Team() == nil || p.Login().HasLimitedKey() {
 		return false
 	}
@@ -204,7 +204,7 @@ func (m *meeter) isLockedOut(ctx context.Context, c *command.Call, machine looku
 }
 
 // requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.
-func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine) (*operator.Meeting, error) {
+func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *operator.Plane, machine lookup.Machine) (*operator.Meeting, error) {
 	if m.links.Behalf != nil {
 		return nil, errNotInMux
 	}
@@ -234,7 +234,7 @@ func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operato
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
 		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool { return p.Meetings().Get(other.ID) != nil })
-	} else if err := m.announceWait(ctx, c, machine); err != nil {
+	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
 		return nil, err
 	}
 	m.asked = true
@@ -276,8 +276,8 @@ func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chose
 	}
 }
 
-func meetingDepot(c *command.Call) (depot.Location, error) {
-	chosen, err := factory.Of(c).MeetingDepot()
+func meetingDepot(c *factory.Call) (depot.Location, error) {
+	chosen, err := c.Factory.MeetingDepot()
 	switch {
 	case err != nil:
 		return depot.Location{}, err
@@ -331,7 +331,7 @@ func withdrawOrder(ctx context.Context, p *operator.Plane, client *planeclient.C
 }
 
 // openLink is Open for a link. Its errors name the other way, if there is a depot.
-func (m *meeter) openLink(ctx context.Context, c *command.Call, machine lookup.Machine) (reach.Target, error) {
+func (m *meeter) openLink(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
 	t, err := m.links.Open(ctx, c, machine)
 	if err != nil {
 		return nil, suggestViaDepot(c, err)
@@ -342,16 +342,16 @@ func (m *meeter) openLink(ctx context.Context, c *command.Call, machine lookup.M
 
 // suggestViaDepot adds --via-depot to the hint of an error that says that SSH does not reach a machine, or
 // does not let the person in.
-func suggestViaDepot(c *command.Call, err error) error {
+func suggestViaDepot(c *factory.Call, err error) error {
 	f := fault.Of(err)
 	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed {
 		return err
 	}
-	if p, unknown := factory.Of(c).Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
+	if p, unknown := c.Factory.Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
 		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
 			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
 	}
-	if chosen, _ := factory.Of(c).MeetingDepot(); chosen == nil {
+	if chosen, _ := c.Factory.MeetingDepot(); chosen == nil {
 		return err
 	}
 	return f.WithHint("%s", strings.TrimSpace("to meet the machine at the depot, add --via-depot\n"+f.Hint))

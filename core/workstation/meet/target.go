@@ -42,7 +42,7 @@ const (
 type target struct {
 	reach.Target
 	meeter  *meeter
-	call    *command.Call
+	call    *factory.Call
 	plane   *operator.Plane
 	machine lookup.Machine
 	meeting *operator.Meeting
@@ -58,7 +58,7 @@ func IsMeeting(t reach.Target) bool {
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
-func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (*target, error) {
+func (m *meeter) connectAtDepot(ctx context.Context, c *factory.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (*target, error) {
 	key, err := p.Machines().Key(machine.ID)
 	if err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 	if time.Now().After(t.meeting.Until) {
 		return t.endedError(errUnused)
 	}
-	p, client, err := factory.Of(t.call).Connect()
+	p, client, err := t.call.Factory.Connect()
 	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
 		return err
 	} else if err != nil {
@@ -199,7 +199,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 			return t.errWithoutPlane(planeErr)
 		case !explained:
 			explained = true
-			t.meeter.notef(t.call, "%s", t.errWithoutPlane(planeErr))
+			t.meeter.notef(t.call.Call, "%s", t.errWithoutPlane(planeErr))
 		}
 		if pauses.Wait(ctx) != nil {
 			return nil
@@ -213,7 +213,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 
 // askPlane reads the meeting's order. It connects each time, because the person may have logged in meanwhile.
 func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.OrderRecord, error) {
-	p, client, err := factory.Of(t.call).Connect()
+	p, client, err := t.call.Factory.Connect()
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}

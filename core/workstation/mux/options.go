@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/factory"
@@ -15,12 +14,12 @@ import (
 
 // OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
 // plugin directories, unless --no-mux is given.
-func OptionsOf(c *command.Call) (Options, error) {
+func OptionsOf(c *factory.Call) (Options, error) {
 	program, err := Executable()
 	if err != nil {
 		return Options{}, err
 	}
-	d := factory.Of(c).Dirs
+	d := c.Factory.Dirs
 	dir, err := d.Runtime()
 	if err != nil {
 		return Options{}, err
@@ -30,7 +29,7 @@ func OptionsOf(c *command.Call) (Options, error) {
 		return Options{}, err
 	}
 	o := Options{Program: program, Version: c.Version, Socket: workstation.MuxSocket(c.Getenv, dir, program),
-		Private: cmdflags.GlobalsOf(c).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
 	if d.Job != nil { // the shared connections belong to the account's owner
 		o.Private = true
 		o.Env = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
@@ -39,7 +38,7 @@ func OptionsOf(c *command.Call) (Options, error) {
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
 	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
 	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")
-	if cmdflags.GlobalsOf(c).Verbose {
+	if cmdflags.GlobalsOf(c.Call).Verbose {
 		o.Note = func(text string) { c.Notef("%s", text) }
 	}
 	return o, nil

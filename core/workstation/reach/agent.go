@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -20,7 +21,7 @@ type Agent struct {
 }
 
 // Agent opens the agent of the machine that a MACHINE argument names.
-func (via Reach) Agent(ctx context.Context, c *command.Call, word string) (*Agent, error) {
+func (via Reach) Agent(ctx context.Context, c *factory.Call, word string) (*Agent, error) {
 	if err := lookup.CheckWord(word); err != nil {
 		return nil, err
 	}

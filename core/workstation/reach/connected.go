@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/client/agentclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -17,7 +16,7 @@ import (
 
 // IfConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already
 // connected to the machine.
-func IfConnected(ctx context.Context, c *command.Call, machine string, ask func(*agentclient.Client)) {
+func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(*agentclient.Client)) {
 	link, found, _ := operator.FindLink(StoredLinks(c), machine, true)
 	o, err := mux.OptionsOf(c)
 	if !found || err != nil || o.Private {
@@ -50,8 +49,8 @@ func IfConnected(ctx context.Context, c *command.Call, machine string, ask func(
 type withoutRoute struct{ Connector }
 
 // StoredLinks returns the links of the current plane, or nil if they cannot be read.
-func StoredLinks(c *command.Call) []operator.Link {
-	p, err := factory.Of(c).Plane()
+func StoredLinks(c *factory.Call) []operator.Link {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil
 	}

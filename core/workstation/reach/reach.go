@@ -54,7 +54,7 @@ type Connector interface {
 }
 
 // take acquires a reference to the mux, and connects to it on first use.
-func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
+func (s *server) take(ctx context.Context, c *factory.Call) (Connector, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.behalf != nil {
@@ -95,11 +95,11 @@ func (s *server) leave() error {
 }
 
 // link returns a Target that reaches m through the SSH destination stored for it.
-func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (Target, error) {
+func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}
-	p, err := factory.Of(c).Plane()
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
@@ -109,11 +109,11 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
-	route, err := l.Route(ctx, s.resolverFor(c))
+	route, err := l.Route(ctx, s.resolverFor(c.Call))
 	if err != nil {
 		return nil, err
 	}
-	explainRoute(c, route)
+	explainRoute(c.Call, route)
 	key, err := mux.KeyOf(route)
 	if err != nil {
 		return nil, err
@@ -131,11 +131,11 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 		Runtime:   l.Runtime,
 		Person:    p.Login().Person(),
 		Sudo:      l.Sudo(),
-		Updates:   cmdflags.GlobalsOf(c).Updates,
+		Updates:   cmdflags.GlobalsOf(c.Call).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
 	note := func(err error) { noteOutcome(c, p, *l, err) }
-	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
+	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c.Call), hello: hello}
 	if l.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
 		t.passSudo(ctx)
 	}
@@ -143,8 +143,8 @@ func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (T
 }
 
 // meet returns a Target that reaches m at a depot.
-func (s *server) meet(ctx context.Context, c *command.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error) {
-	p, err := factory.Of(c).Plane()
+func (s *server) meet(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error) {
+	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ type linked struct {
 	stderr   *command.Text
 	explain  func(error) error // see Explain
 	note     func(error)       // records the outcome of a request over a link; nil at a meeting
-	call     *command.Call     // nil at a meeting
+	call     *factory.Call     // nil at a meeting
 	mayAsk   bool              // see passSudo
 
 	mu    sync.Mutex

@@ -3,7 +3,6 @@ package reach
 import (
 	"context"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/factory"
@@ -11,12 +10,12 @@ import (
 )
 
 // noteOutcome records what a request has shown about a link.
-func noteOutcome(c *command.Call, p *operator.Plane, l operator.Link, err error) {
+func noteOutcome(c *factory.Call, p *operator.Plane, l operator.Link, err error) {
 	if err == nil {
 		p.Links().ForgetRefusal(l)
 		return
 	}
-	factory.Of(c).NoteFailedLink()
+	c.Factory.NoteFailedLink()
 	if wire.RefusesLogin(fault.CodeOf(err)) {
 		p.Links().NoteRefusal(l)
 	}

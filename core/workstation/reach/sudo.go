@@ -5,7 +5,6 @@ import (
 	"net"
 	"strings"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
@@ -19,9 +18,9 @@ import (
 )
 
 // SudoHost returns the end of a route, with its pinned key if there is one.
-func SudoHost(c *command.Call, route *sshconfig.Chain) (sudo.Host, error) {
+func SudoHost(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 	host := sudo.Host{Login: route.Target.String()}
-	state, err := factory.Of(c).Dirs.State()
+	state, err := c.Factory.Dirs.State()
 	if err != nil {
 		return host, err
 	}
@@ -34,7 +33,7 @@ func SudoHost(c *command.Call, route *sshconfig.Chain) (sudo.Host, error) {
 }
 
 // SelectedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
-func SelectedSudoHosts(ctx context.Context, c *command.Call) (hosts []sudo.Host) {
+func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
 	resolver := operator.SSHResolver(c.Getenv)
 	for _, m := range fanout.Selected(ctx) {
 		if m.Link == nil || !m.Link.Sudo() {
@@ -84,6 +83,6 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 		ctx = sudo.Quietly(ctx)
 	}
 	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
-	err = factory.Of(t.call).Sudo.Answer(ctx, sudo.Request{Host: host, All: all, Try: try})
+	err = t.call.Factory.Sudo.Answer(ctx, sudo.Request{Host: host, All: all, Try: try})
 	return conn, a, err
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/client/agentclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -29,9 +29,9 @@ type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
-	Open func(ctx context.Context, c *command.Call, m lookup.Machine) (Target, error)
+	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
 	// OpenMeeting is like Open, for a machine that waits at a depot. Package meet calls it.
-	OpenMeeting func(ctx context.Context, c *command.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error)
+	OpenMeeting func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error)
 	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
 	Behalf Behalf
 }

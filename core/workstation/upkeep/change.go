@@ -62,7 +62,7 @@ func (o *Options) Parse(c *command.Call, spec fanout.Spec) (*fanout.Selection, e
 }
 
 // Run makes a change on the selected machines, and prints the results.
-func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selection, change Change) error {
+func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
 	sel.CanaryShare = o.canary
 	if o.On {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change}
@@ -79,7 +79,7 @@ func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selectio
 	if err != nil {
 		return err
 	}
-	if o.ordersUnlinked(c) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
+	if o.ordersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}
@@ -118,8 +118,8 @@ func WithLink(do fanout.Do) fanout.Do {
 }
 
 // planFromPlane asks the plane for the agents of the machines, and passes them to the change.
-func planFromPlane(ctx context.Context, c *command.Call, change Planned, machines []lookup.Machine) error {
-	_, client, err := factory.Of(c).Connect()
+func planFromPlane(ctx context.Context, c *factory.Call, change Planned, machines []lookup.Machine) error {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}

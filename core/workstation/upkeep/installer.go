@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -34,7 +33,7 @@ func (o *Options) NewInstaller(e *env.Env, sel *fanout.Selection) (*Installer, e
 	if sel.DryRun {
 		return in, nil
 	}
-	p, client, err := factory.Of(e.Call).Connect()
+	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +48,7 @@ func (o *Options) NewInstaller(e *env.Env, sel *fanout.Selection) (*Installer, e
 func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, change Steps) (fanout.Outcome, error) {
 	own := *in.env
 	if in.showsSteps {
-		progress := env.ShowProgress(one.Call, &own)
+		progress := env.ShowProgress(one.Call.Call, &own)
 		defer progress.Done()
 	}
 	doc, err := change(ctx, &own, *one.Link)

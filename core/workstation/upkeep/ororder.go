@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -26,7 +27,7 @@ import (
 // orOrder is one command that can leave orders.
 type orOrder struct {
 	opts   *Options
-	call   *command.Call
+	call   *factory.Call
 	sel    *fanout.Selection
 	change Change
 	// onlyUnlinked keeps a machine with a link from getting an order, also if SSH does not reach it.
@@ -92,7 +93,7 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, er
 	return r.carryOut(ctx, machines)
 }
 
-func (r *orOrder) findMachine(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
+func (r *orOrder) findMachine(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	m, err := r.client.FindMachine(ctx, c, word)
 	if r.sel.IgnoreMissing && fault.CodeOf(err) == "ambiguous" { // web-1 can be gone, while web-10 and web-11 exist
 		return fanout.LinkedExactly(ctx, c, word)
@@ -164,7 +165,7 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 	slices.SortStableFunc(machines, func(a, b lookup.Machine) int { return nameset.Compare(a.Name, b.Name) })
 	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
 	if r.opts.OnlyFailures {
-		report = follow.NewFailureReport(r.call, machines)
+		report = follow.NewFailureReport(r.call.Call, machines)
 	}
 	reaching := fanout.WithSelected(ctx, machines) // one question covers all hosts
 	if !r.onlyUnlinked {
@@ -288,7 +289,7 @@ func (r *orOrder) submitJobs(ctx context.Context, id string, jobs []batch.Job, f
 		return members
 	}
 	if !r.call.WantsJSON() {
-		follow.NoteFailure(r.call, "fleet", err)
+		follow.NoteFailure(r.call.Call, "fleet", err)
 	}
 	for _, job := range jobs {
 		for _, m := range job.Machines {

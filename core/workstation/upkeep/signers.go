@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
@@ -24,8 +23,8 @@ func AgentTooOld(link operator.Link, what string) error {
 }
 
 // ReportedSigners returns what the machines last told the plane about their signers, by ID.
-func ReportedSigners(ctx context.Context, c *command.Call, ids []string) (map[string]wire.MachineSigners, error) {
-	_, client, err := factory.Of(c).Connect()
+func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[string]wire.MachineSigners, error) {
+	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return nil, err
 	}

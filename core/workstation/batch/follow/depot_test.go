@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -85,7 +86,7 @@ func (s *shelf) print(from int64) (printed string, err error) {
 	d := &Depot{Storage: s, Key: s.key, Plane: s, Address: address}
 	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out)}
-	err = d.print(s.t.Context(), fanout.Alone(call, lookup.Machine{ID: "m"}), "o", from)
+	err = d.print(s.t.Context(), fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"}), "o", from)
 	return out.String(), err
 }
 

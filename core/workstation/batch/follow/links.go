@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
@@ -120,7 +119,7 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
 		return nil
 	}
-	p, err := factory.Of(one.Call).Plane()
+	p, err := one.Call.Factory.Plane()
 	switch {
 	case err != nil: // opening the link reports it
 	case p.Login().HasLimitedKey():

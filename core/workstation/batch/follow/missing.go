@@ -66,7 +66,7 @@ func (s *watching) noteMissingOutput() {
 		if len(names[missing.Code]) > 1 {
 			failure = failure.WithSteps(outputStep(s.Batch))
 		}
-		NoteFailure(s.Report.Notes(), "fleet: "+view.Names(names[missing.Code]), failure)
+		NoteFailure(s.Report.Notes().Call, "fleet: "+view.Names(names[missing.Code]), failure)
 	}
 }
 

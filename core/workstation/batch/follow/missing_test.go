@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -58,7 +59,7 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		c.JSONLines = asJSON
 		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
-		w := Watch{Plane: f, Batch: "b", Source: depotDown{}, Report: NewReport(c, MachinesOf(members), true, false)}
+		w := Watch{Plane: f, Batch: "b", Source: depotDown{}, Report: NewReport(factory.CallOf(c), MachinesOf(members), true, false)}
 		if err := w.Run(t.Context(), members); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("want %q, got %q and %v", want, out.String(), err)
 		}

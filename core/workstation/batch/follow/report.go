@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
@@ -23,11 +24,11 @@ import (
 
 // NewReport returns the report for a command that leaves orders for these machines. "prefixed" starts each line of
 // output with the machine's name, and "group" prints each different output once.
-func NewReport(c *command.Call, machines []lookup.Machine, prefixed, group bool) *fanout.Report {
+func NewReport(c *factory.Call, machines []lookup.Machine, prefixed, group bool) *fanout.Report {
 	// The output of one machine often goes to a program such as less, whose screen the status line would overwrite.
 	live := prefixed || command.IsTerminal(c.Stdout)
 	layout := fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: live}
-	if command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose {
+	if command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c.Call).Verbose {
 		layout.Redundant = routineNote
 	}
 	return fanout.NewReport(c, machines, layout)
@@ -38,7 +39,7 @@ func NewReport(c *command.Call, machines []lookup.Machine, prefixed, group bool)
 func NewFailureReport(c *command.Call, machines []lookup.Machine) *fanout.Report {
 	quiet := *c
 	quiet.Stdout = command.NewText(io.Discard)
-	return fanout.NewReport(&quiet, machines, fanout.Layout{Prefixed: true, Group: true, Streams: true, Live: true, Successes: fanout.NoSuccesses})
+	return fanout.NewReport(factory.CallOf(&quiet), machines, fanout.Layout{Prefixed: true, Group: true, Streams: true, Live: true, Successes: fanout.NoSuccesses})
 }
 
 // MachinesOf returns the machines of the members.

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -59,7 +60,7 @@ func watchOne(t *testing.T, isPiped bool) (shown string) {
 		if isPiped {
 			c.Stdout = command.NewText(io.Discard)
 		}
-		w := Watch{Plane: f, Batch: "b", Report: NewReport(c, MachinesOf(members), false, false)}
+		w := Watch{Plane: f, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), false, false)}
 		if err := w.Run(t.Context(), members); err != nil {
 			t.Error(err)
 		}

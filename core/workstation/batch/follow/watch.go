@@ -162,7 +162,7 @@ func (w *Watch) begin(members []batch.Member) *watching {
 			orders = append(orders, m.Order)
 		}
 	}
-	s.follower = New(notes, w.Plane, orders)
+	s.follower = New(notes.Call, w.Plane, orders)
 	return s
 }
 

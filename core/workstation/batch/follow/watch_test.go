@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
@@ -174,7 +175,7 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 			members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
 		}
 	})
-	w.Report = NewReport(c, MachinesOf(members), true, false)
+	w.Report = NewReport(factory.CallOf(c), MachinesOf(members), true, false)
 	began := time.Now()
 	err := w.Run(ctx, members)
 	r := watchResult{took: time.Since(began)}

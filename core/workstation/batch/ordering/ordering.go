@@ -7,7 +7,6 @@ package ordering
 import (
 	"context"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
@@ -25,42 +24,42 @@ type Batches = batch.Client
 // Client is a batch.Client that can also follow its batches on the command's output. The caller must close it.
 type Client struct {
 	*Batches
-	Call *command.Call
+	Call *factory.Call
 	via  reach.Reach
 	key  *keyring.Key
 }
 
 // Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
-func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
+func Open(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
 	client, err := OpenForMeetings(c, via, signKey)
 	if err != nil {
 		return nil, err
 	}
-	client.Depot = factory.Of(c).ChosenDepot()
+	client.Depot = c.Factory.ChosenDepot()
 	return client, nil
 }
 
 // OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
-func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
-	factory.Of(c).FetchTeam()
+func OpenForMeetings(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
+	c.Factory.FetchTeam()
 	finder, err := OpenFinder(c)
 	if err != nil {
 		return nil, err
 	}
 	key := factory.SigningKey(c, finder.Plane, signKey)
-	batches := &batch.Client{Finder: finder, Key: key, Dirs: factory.Of(c).Dirs, DepotClient: factory.Of(c).DepotClient, Agents: linkedAgents{c, via}}
-	batches.WarnsOfKey = factory.Of(c).Identity.HasToken() || finder.Plane.Login().HasLimitedKey()
+	batches := &batch.Client{Finder: finder, Key: key, Dirs: c.Factory.Dirs, DepotClient: c.Factory.DepotClient, Agents: linkedAgents{c, via}}
+	batches.WarnsOfKey = c.Factory.Identity.HasToken() || finder.Plane.Login().HasLimitedKey()
 	return &Client{Batches: batches, Call: c, via: via, key: key}, nil
 }
 
 // OpenFinder returns a Finder for the selected plane.
-func OpenFinder(c *command.Call) (*batch.Finder, error) {
-	p, client, err := factory.Of(c).Connect()
+func OpenFinder(c *factory.Call) (*batch.Finder, error) {
+	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return nil, err
 	}
-	finder := batch.NewFinder(p, client, Printer(c))
-	if !factory.Of(c).Identity.HasToken() {
+	finder := batch.NewFinder(p, client, Printer(c.Call))
+	if !c.Factory.Identity.HasToken() {
 		finder.KnownPerson = p.Login().Person()
 	}
 	return finder, nil
@@ -68,11 +67,11 @@ func OpenFinder(c *command.Call) (*batch.Finder, error) {
 
 // OpenTeamRecords returns the records of the plane's team, or nil unless it has a chain and a depot. The caller must close
 // them.
-func OpenTeamRecords(c *command.Call, finder *batch.Finder) *batch.TeamRecords {
+func OpenTeamRecords(c *factory.Call, finder *batch.Finder) *batch.TeamRecords {
 	if !finder.Plane.Team().Mode().HasChain() {
 		return nil
 	}
-	return finder.TeamRecords(factory.Of(c).ChosenDepot())
+	return finder.TeamRecords(c.Factory.ChosenDepot())
 }
 
 // Close closes the connections to a bucket and the ssh-agent.
@@ -82,10 +81,10 @@ func (o *Client) Close() {
 }
 
 // FindMachine is batch.Finder.FindMachine as a fanout.Find.
-func (o *Client) FindMachine(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
+func (o *Client) FindMachine(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	m, err := o.Finder.FindMachine(ctx, word)
 	if err == nil {
-		fanout.NoteFullName(c, word, m)
+		fanout.NoteFullName(c.Call, word, m)
 	}
 	return m, err
 }
@@ -119,7 +118,7 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 
 // linkedAgents implements batch.Agents with the person's SSH.
 type linkedAgents struct {
-	call *command.Call
+	call *factory.Call
 	via  reach.Reach
 }
 

@@ -64,7 +64,7 @@ func (o *CatchUp) Flags() command.Flags {
 
 // Leave saves the team's entries, and leaves the orders that the added machines lack. It writes only to standard
 // error. The command has done its own work, so a failure is only a warning.
-func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
+func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
 	if o.Skip || len(o.machines) == 0 || ctx.Err() != nil {
 		return
 	}
@@ -76,7 +76,7 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	if o.WithEach {
 		keepWithEach(steps)
 	}
-	NoteSteps(c, steps, Noting{Withheld: true, DryRun: o.DryRun})
+	NoteSteps(c.Call, steps, Noting{Withheld: true, DryRun: o.DryRun})
 	if err != nil {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
 	}
@@ -102,8 +102,8 @@ func keepWithEach(steps []release.Step) {
 	}
 }
 
-func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([]release.Step, error) {
-	p, err := factory.Of(c).Plane()
+func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([]release.Step, error) {
+	p, err := c.Factory.Plane()
 	if err != nil || !p.Team().Mode().HasChain() {
 		return nil, nil
 	}
@@ -131,7 +131,7 @@ func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([
 	}
 	if o.ShowsPlan {
 		opts.Show = func(plan *planner.Preview) {
-			ShowSync(c, plan, dryRun)
+			ShowSync(c.Call, plan, dryRun)
 			o.addChanges(plan)
 		}
 	}

@@ -3,7 +3,6 @@ package releasing
 import (
 	"net/http"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch/ordering"
@@ -16,7 +15,7 @@ const maxAttempts = 4
 
 // WithClient calls use() with a client for orders. If a change of the team's list keeps use() from sealing, it fetches
 // the list and starts again, so that the new list decides all rights and readers. A command seals before it submits orders.
-func WithClient(c *command.Call, via reach.Reach, signKey string, use func(*ordering.Client) error) error {
+func WithClient(c *factory.Call, via reach.Reach, signKey string, use func(*ordering.Client) error) error {
 	for attempt := 1; ; attempt++ {
 		client, err := ordering.Open(c, via, signKey)
 		if err != nil {
@@ -29,7 +28,7 @@ func WithClient(c *command.Call, via reach.Reach, signKey string, use func(*orde
 		if !isOutdated || !before.Mode().InDepot() || attempt == maxAttempts {
 			return err
 		}
-		factory.Of(c).Fetch(client.Plane)
+		c.Factory.Fetch(client.Plane)
 		if client.Plane.Team().ListDigest == before.ListDigest {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/factory"
@@ -20,8 +19,8 @@ const (
 
 // RecordVerdicts calls release.Book.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
 // prevent the removal of a stolen machine or key.
-func RecordVerdicts(ctx context.Context, c *command.Call, signKey string, leaving ...string) {
-	p, err := factory.Of(c).Plane()
+func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
+	p, err := c.Factory.Plane()
 	if err != nil || !p.Team().Mode().HasChain() || p.Login().HasLimitedKey() {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/cmdflags"
+	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -29,7 +30,7 @@ type Following struct {
 // says what the team should do next.
 func Follow(ctx context.Context, client *ordering.Client, book *release.Book, sent release.Sent, how Following) error {
 	c := client.Call
-	defer conclude(ctx, c, book, sent)
+	defer conclude(ctx, c.Call, book, sent)
 	if len(sent.Members) == 0 {
 		if !c.WantsJSON() {
 			c.Notef("fleet: no machine needs another order for %s", sent.Version)
@@ -37,7 +38,7 @@ func Follow(ctx context.Context, client *ordering.Client, book *release.Book, se
 		}
 		how.Detach = true
 	}
-	noteExpiry(c, sent)
+	noteExpiry(c.Call, sent)
 	report := follow.NewReport(c, follow.MachinesOf(sent.Members), how.Many || len(sent.Members) > 1, how.Group)
 	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
@@ -66,7 +67,7 @@ func conclude(ctx context.Context, c *command.Call, book *release.Book, sent rel
 }
 
 // ListIfAny is release.ListIfAny for a command that has no client for orders.
-func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]planner.Summary, error) {
+func ListIfAny(ctx context.Context, c *factory.Call, p *operator.Plane) ([]planner.Summary, error) {
 	if !p.Team().Mode().HasChain() {
 		return nil, nil
 	}
@@ -80,7 +81,7 @@ func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]plann
 
 // AcceptLoss lets the releases go on from what a restored depot has. A failure is only a warning, because the server must
 // open all the same, and a release with a gap stays stopped.
-func AcceptLoss(ctx context.Context, c *command.Call, signKey string, backupAt time.Time) {
+func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
 	err := WithClient(c, reach.OverLinks(), signKey, func(client *ordering.Client) error {
 		book, err := release.OpenIfAny(ctx, client.Batches)
 		if book == nil {

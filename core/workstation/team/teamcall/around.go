@@ -16,10 +16,11 @@ import (
 //
 // If saving fails, Around only warns. The command has done its work, and the changes stay noted. If only the depot
 // lacks a change that a person has asked for, the exit code is 8.
-func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
-	f := factory.New(c)
+func Around(ctx context.Context, call *command.Call, run func(context.Context) error) error {
+	f := factory.New(call)
 	defer f.Close()
-	c.Factory = f
+	call.Resources = f
+	c := &factory.Call{Call: call, Factory: f}
 	switch {
 	case c.IsStandalone():
 	case c.IsLight(): // it fetches by itself if it lacks a link, or signs something
@@ -55,14 +56,14 @@ func Around(ctx context.Context, c *command.Call, run func(context.Context) erro
 }
 
 // saveAfterCommand opens the plane again, because the command may have moved it to another URL or given it a new login.
-func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Plane) error {
+func saveAfterCommand(ctx context.Context, c *factory.Call, changed *operator.Plane) error {
 	if changes, err := changed.Changes().All(); err == nil && len(changes) == 0 {
 		return nil
 	}
-	text := *c // the notes of Save are for a person, also if the command has printed JSON
+	text := *c.Call // the notes of Save are for a person, also if the command has printed JSON
 	text.JSON = false
 	text.JSONLines = false
-	f := factory.Of(c)
+	f := c.Factory
 	f.SelectPlane(changed.URL())
 	p, err := f.Plane()
 	if err != nil {
@@ -73,7 +74,7 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 	}
 	f.Fetch(p) // the command can have taken long, and its change must follow those of colleagues
 	before := p.Team()
-	if err := team.Save(ctx, factory.TeamSession(&text, p, "")); err != nil {
+	if err := team.Save(ctx, factory.TeamSession(factory.CallOf(&text), p, "")); err != nil {
 		return err
 	}
 	if after := p.Team(); before.Mode().InDepot() && (!after.Mode().InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
@@ -85,8 +86,8 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 
 // isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
 // cannot sign entries, and the first member who sees these keys records them.
-func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
-	isJob := factory.Of(c).Identity.HasToken() || p.Login().HasLimitedKey()
+func isLearnedByJob(c *factory.Call, p *operator.Plane) bool {
+	isJob := c.Factory.Identity.HasToken() || p.Login().HasLimitedKey()
 	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
 }
 
@@ -100,6 +101,6 @@ func isOnlyLearned(p *operator.Plane) bool {
 }
 
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
-func SaveNow(ctx context.Context, c *command.Call, p *operator.Plane) error {
+func SaveNow(ctx context.Context, c *factory.Call, p *operator.Plane) error {
 	return saveAfterCommand(ctx, c, p)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/factory"
@@ -12,8 +11,8 @@ import (
 )
 
 // Plane returns the current plane. It fails if that has no team.
-func Plane(c *command.Call) (*operator.Plane, error) {
-	p, err := factory.Of(c).Plane()
+func Plane(c *factory.Call) (*operator.Plane, error) {
+	p, err := c.Factory.Plane()
 	if err == nil && p.Team() == nil {
 		err = errNoTeam(p)
 	}
@@ -30,12 +29,12 @@ func errNoTeam(p *operator.Plane) error {
 }
 
 // CheckMaySeal returns an error if the team's depot or a machine has a list that this computer lacks.
-func CheckMaySeal(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) error {
+func CheckMaySeal(ctx context.Context, c *factory.Call, p *operator.Plane, client *planeclient.Client) error {
 	settings := p.Team().Settings
 	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
 		return p.Lists().CheckLatestOfTeam(ctx, client, nil)
 	}
-	d, err := factory.Of(c).DepotAt(settings.Depot.Place())
+	d, err := c.Factory.DepotAt(settings.Depot.Place())
 	if err != nil {
 		return err
 	}

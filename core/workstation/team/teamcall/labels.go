@@ -45,12 +45,12 @@ func OfferLabels(ctx context.Context, c *command.Call, p *operator.Plane, disput
 
 // OfferAllLabels is OfferLabels for all machines of a new or upgraded team, and saves the result. The team works without
 // the labels, so a plane that does not answer causes only a warning.
-func OfferAllLabels(ctx context.Context, c *command.Call, s team.Session, mayAsk bool) error {
+func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk bool) error {
 	if entries, err := s.Plane.Entries().All(); len(entries) == 0 {
 		return err
 	}
 	var disputes []team.LabelDispute
-	_, client, err := factory.Of(c).Connect()
+	_, client, err := c.Factory.Connect()
 	if err == nil {
 		disputes, err = team.LabelDisputes(ctx, s.Plane, client)
 	}
@@ -58,7 +58,7 @@ func OfferAllLabels(ctx context.Context, c *command.Call, s team.Session, mayAsk
 		c.Notef("fleet: cannot compare the machines' labels: %s; to try again, run: fleet team status", fault.Of(err).Msg)
 		return ctx.Err()
 	}
-	if err := OfferLabels(ctx, c, s.Plane, disputes, mayAsk); err != nil {
+	if err := OfferLabels(ctx, c.Call, s.Plane, disputes, mayAsk); err != nil {
 		return err
 	}
 	return team.Save(ctx, s)
