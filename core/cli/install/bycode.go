@@ -39,7 +39,7 @@ func withoutSession(c *factory.Call, was error) (*operator.Plane, *planeclient.C
 	if err != nil {
 		return nil, nil, was
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM()})
+	client, err := c.Factory.AnonymousClient(p.URL(), p.RootsPEM())
 	return p, client, err
 }
 

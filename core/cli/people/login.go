@@ -188,11 +188,10 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		return nil, err
 	}
 	defer done()
-	client, err := planeclient.New(planeclient.Options{URL: url, RootsPEM: roots})
+	client, err := c.Factory.AnonymousClient(url, roots)
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
 	challenge, err := client.Challenge(ctx)
 	if err != nil {
 		return nil, err
@@ -224,7 +223,7 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 	}
 	if known != nil && known.Login().Person() != answer.Person {
 		// Another person's session must not stay on this computer.
-		if err := saved.Login().EndSessions(ctx); err != nil {
+		if err := saved.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
 			c.Notef("cannot end the login session of %s: %s; fleet logout tries again", known.Login().Person(), fault.Of(err).Msg)
 		}
 	}

@@ -34,7 +34,7 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	sharedErr := closeSharedConnections(ctx, c, plane.URL())
-	if err := plane.Login().EndSessions(ctx); err != nil {
+	if err := plane.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
 		f := fault.Of(err)
 		return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", err).
 			WithHint("the login session stays valid for up to 12 hours; to end it, run fleet logout again")

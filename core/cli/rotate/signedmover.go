@@ -149,11 +149,10 @@ func (s *signedMover) recordWithSystemRoots(ctx context.Context, r wire.Material
 
 // checkPublicCertificate returns an error unless the roots of this computer's system verify the plane.
 func (s *signedMover) checkPublicCertificate(ctx context.Context) error {
-	client, err := planeclient.New(planeclient.Options{URL: s.plane.URL(), RootsPEM: planeclient.SystemRoots})
+	client, err := s.call.Factory.AnonymousClient(s.plane.URL(), planeclient.SystemRoots)
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	// The request has no token, so the plane's refusal is the expected answer.
 	_, err = client.MaterialRotation(ctx, s.material)
 	if err == nil || fault.Of(err).Code == wire.CodeLoginRequired {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/people"
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -177,11 +176,10 @@ func (r *restoredServer) claimPlane(ctx context.Context) (state wire.RestoreStat
 			return state, err
 		}
 	}
-	client, err := planeclient.New(planeclient.Options{URL: r.plane.URL(), RootsPEM: roots, Context: ctx})
+	client, err := r.call.Factory.AnonymousClient(r.plane.URL(), roots)
 	if err != nil {
 		return state, err
 	}
-	defer client.Close()
 	return client.ClaimRestore(ctx, wire.RestoreClaim{Invite: r.invited.Secret.Reveal(), PublicKey: r.key.Key, Name: r.from.Self})
 }
 

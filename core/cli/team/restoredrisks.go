@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
@@ -81,11 +80,10 @@ func (r *restoredServer) passOn() remedy.Step {
 // checkRoot keeps a computer from returning silently to a root that the team has replaced.
 func (r *restoredServer) checkRoot(ctx context.Context, p *operator.Plane) error {
 	pin := r.invited.Servers.CAPin
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Context: ctx})
+	client, err := r.call.Factory.AnonymousClient(p.URL(), p.RootsPEM())
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	if _, err := client.Version(ctx); p.HasPin(pin) || !errors.As(err, new(x509.UnknownAuthorityError)) {
 		return nil // the claim reports any other failure
 	}

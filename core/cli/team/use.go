@@ -7,7 +7,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/cli/people"
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -160,7 +159,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamd
 	if p.URL() == v.Settings.Plane && !p.HasPin(v.Settings.Pin) { // the plane has a new root
 		opts.login.Pin = v.Settings.Pin
 	}
-	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, p) {
+	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, c, p) {
 		return p, nil
 	}
 	opts.chooseLoginKey(c.Call, func(fingerprint string) bool {
@@ -174,16 +173,15 @@ func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamd
 }
 
 // hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.
-func hasSession(ctx context.Context, p *operator.Plane) bool {
+func hasSession(ctx context.Context, c *factory.Call, p *operator.Plane) bool {
 	token, err := p.Login().Session()
 	if err != nil {
 		return false
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token})
+	client, err := c.Factory.AnonymousClient(p.URL(), p.RootsPEM())
 	if err != nil {
 		return false
 	}
-	defer client.Close()
-	_, err = client.Whoami(ctx)
+	_, err = client.As(token).Whoami(ctx)
 	return err == nil || fault.Of(err).Exit != fault.NeedPerson
 }

@@ -16,7 +16,7 @@ import (
 // clients has the connections of one command.
 type clients struct {
 	mu     sync.Mutex
-	planes map[server]*planeclient.Client // there is a second one only if the command moves the plane
+	planes map[planeAt]*planeclient.Client // there is a second one only if the command moves the plane
 	depots map[server]*depot.Client
 
 	dialing     sync.WaitGroup     // see dialPlane
@@ -25,6 +25,11 @@ type clients struct {
 
 // server is a URL with the roots or the pin that verify it.
 type server struct{ url, trust string }
+
+type planeAt struct {
+	server
+	automation bool // the hints of errors differ for an automation token
+}
 
 // Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
 // else the login session. A job logs in first.
@@ -50,16 +55,24 @@ func (f *Factory) Connect() (*operator.Plane, *planeclient.Client, error) {
 
 // planeClient returns the command's client, without a token.
 func (f *Factory) planeClient(p *operator.Plane) (*planeclient.Client, error) {
+	return f.client(planeAt{server{p.URL(), p.RootsPEM()}, f.Identity.HasToken()})
+}
+
+// AnonymousClient returns a client without a token, for a login or a plane that is not stored yet. The caller does not close it.
+func (f *Factory) AnonymousClient(url, rootsPEM string) (*planeclient.Client, error) {
+	return f.client(planeAt{server: server{url, rootsPEM}})
+}
+
+func (f *Factory) client(at planeAt) (*planeclient.Client, error) {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
-	at := server{p.URL(), p.RootsPEM()}
 	if client := f.clients.planes[at]; client != nil {
 		return client, nil
 	}
 	client, err := planeclient.New(planeclient.Options{
-		URL:        p.URL(),
-		RootsPEM:   p.RootsPEM(),
-		Automation: f.Identity.HasToken(),
+		URL:        at.url,
+		RootsPEM:   at.trust,
+		Automation: at.automation,
 		TokenEnds:  f.noteTokenEnd,
 		Context:    f.call.Context(),
 	})

@@ -52,7 +52,7 @@ func New(c *command.Call) *Factory {
 	f := &Factory{Dirs: operator.DirsOf(c.Getenv), globals: cmdflags.GlobalsOf(c)}
 	f.call = &Call{Call: c, Factory: f}
 	f.views.byDir = map[string]*teamdir.View{}
-	f.clients.planes = map[server]*planeclient.Client{}
+	f.clients.planes = map[planeAt]*planeclient.Client{}
 	f.clients.depots = map[server]*depot.Client{}
 	f.Identity, f.Dirs.JobErr = identityOf(c, f.globals)
 	f.Dirs.Job = f.Identity.Job

@@ -126,16 +126,15 @@ func (s Login) End(ctx context.Context) error {
 
 // EndSessions ends all sessions that this computer has for the plane, except the current one. That includes sessions
 // from the plane's other URLs. After an error, another call continues with the sessions that are left.
-func (s Login) EndSessions(ctx context.Context) error {
+func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
 	all, err := s.unusedSessions()
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	client, err := planeclient.New(planeclient.Options{URL: s.plane.URL(), RootsPEM: s.plane.RootsPEM()})
+	client, err := connect(s.plane.URL(), s.plane.RootsPEM())
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 
 	ended := map[secret.Digest]bool{}
 	var planeErr error
