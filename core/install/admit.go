@@ -15,7 +15,6 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // admit creates or finds the machine record. The plane gets only the digests of the installation ID
@@ -61,7 +60,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	}
 	if a.Status != wire.AdmitLiving {
 		op.secret = fresh
-		return false, a.Machine, op.env.Links.Changes().NoteFirstLabels(a.Machine, op.opts.Labels)
+		return false, a.Machine, op.env.Links.NoteFirstLabels(a.Machine, op.opts.Labels)
 	}
 	if !op.inst.Found.Credential {
 		return false, "", op.inst.CredentialLost()
@@ -128,7 +127,7 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 		if err == nil && row.LastCheck == nil {
 			_, err = op.env.Plane.Delete(ctx, id)
 			if err == nil { // the team must not get an entry for it
-				_ = op.env.Links.Changes().Note(operator.TeamChange{Kind: operator.ChangeDeleted, Subject: id}) // fleet team status names one that stays
+				_ = op.env.Links.NoteDeleted(id) // fleet team status names one that stays
 			}
 		}
 		if err == nil || steps.UnknownAtPlane(err) {

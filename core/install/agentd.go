@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Agentd runs an agentd command on a linked machine over SSH, and returns its output. `in` is the standard
 // input, and may contain secrets. The caller must validate the arguments first, because any usage error is
 // taken to mean that agentd is too old for the command.
-func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...string) ([]byte, error) {
+func (e *Env) Agentd(ctx context.Context, l sshlink.Link, in []byte, args ...string) ([]byte, error) {
 	open := openToChange
 	// The subcommands ls and show only read.
 	if len(args) > 1 && (args[1] == "ls" || args[1] == "show") {
@@ -35,7 +35,7 @@ func (e *NotSignersError) Error() string {
 
 // RemoveSigners removes keys from a linked machine. "number" is the flag --number, with its value. The error can wrap a
 // *NotSignersError.
-func (e *Env) RemoveSigners(ctx context.Context, l operator.Link, number string, fingerprints []string) error {
+func (e *Env) RemoveSigners(ctx context.Context, l sshlink.Link, number string, fingerprints []string) error {
 	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
 	// Whatever fleet does not find on its way to the script has a code of its own.
 	if fault.CodeOf(err) != fault.CodeFailure || fault.Of(err).Exit != fault.NotFound {
@@ -49,7 +49,7 @@ func (e *Env) RemoveSigners(ctx context.Context, l operator.Link, number string,
 }
 
 // agentdScript runs a script that ends as agentd does. The script finds the data directory in $data.
-func (e *Env) agentdScript(ctx context.Context, l operator.Link, open opener, body string, in []byte, args []string) ([]byte, error) {
+func (e *Env) agentdScript(ctx context.Context, l sshlink.Link, open opener, body string, in []byte, args []string) ([]byte, error) {
 	m := e.newLinked(l)
 	disconnect, err := m.connect(ctx, open)
 	if err != nil {

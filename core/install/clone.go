@@ -7,8 +7,8 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // A host with a cloned disk has the same identity as the original. Installing on the clone must not overwrite
@@ -16,9 +16,9 @@ import (
 
 // formerLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
 // link and this install use the same SSH destination.
-func (op *installer) formerLink() (l operator.Link, same bool, err error) {
-	links, err := op.env.Links.Links().All()
-	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == op.inst.Machine }); i >= 0 {
+func (op *installer) formerLink() (l sshlink.Link, same bool, err error) {
+	links, err := op.env.Links.All()
+	if i := slices.IndexFunc(links, func(l sshlink.Link) bool { return l.Machine == op.inst.Machine }); i >= 0 {
 		l = links[i]
 	}
 	return l, leadsTo(l, op.conn.Destination()), err

@@ -16,13 +16,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // leadsTo reports whether the link has this destination.
-func leadsTo(l operator.Link, d steps.Destination) bool {
+func leadsTo(l sshlink.Link, d steps.Destination) bool {
 	return l.Host == d.Host && slices.Equal(l.SSHArgs, d.Args)
 }
 

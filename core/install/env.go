@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Plane is the part of the plane's API that an install needs.
@@ -38,7 +37,7 @@ type Env struct {
 	// Whoami asks the plane who is logged in. Only Uninstall needs it.
 	Whoami func(ctx context.Context) (wire.Whoami, error)
 	// Links and RootsPEM describe the plane that the person is logged in to.
-	Links    *operator.Plane
+	Links    LinkStore
 	RootsPEM string
 	// PersonKey is the person's login key in authorized_keys format. It may be empty.
 	PersonKey string

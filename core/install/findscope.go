@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // An account can have two installations on one host, one in each scope. Each is a separate machine, so an
@@ -38,7 +38,7 @@ true`
 // findScope returns the scope in which the linked machine is installed, or "" if the account has no installation.
 // If l.Machine is empty, the account must have at most one installation. A non-empty `scope` argument
 // restricts the search to that scope.
-func findScope(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
+func findScope(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l sshlink.Link, scope string) (string, error) {
 	all, err := listInstalled(ctx, c, places)
 	if err != nil {
 		return "", err
@@ -73,7 +73,7 @@ func parseInstalled(out string) []installed {
 
 // choose picks the installation that matches the link, and returns its scope (see findScope). An installation
 // without a credential has no machine ID, so it is matched by scope instead.
-func choose(all []installed, l operator.Link) (string, error) {
+func choose(all []installed, l sshlink.Link) (string, error) {
 	switch {
 	case len(all) == 0:
 		return "", nil

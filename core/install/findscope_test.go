@@ -7,28 +7,28 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/ssh/sshlink"
 )
 
 func TestLocateChoosesInstallationOfMachine(t *testing.T) {
 	const none = "-" // no installation
-	a, b := operator.Link{Machine: "m_a", Scope: "system"}, operator.Link{Machine: "m_b", Scope: "user"}
+	a, b := sshlink.Link{Machine: "m_a", Scope: "system"}, sshlink.Link{Machine: "m_b", Scope: "user"}
 	for name, x := range map[string]struct {
 		system, user string // the machine in the credential, "" without a credential
-		link         operator.Link
+		link         sshlink.Link
 		want, code   string
 	}{
 		"nothing is installed":                   {none, none, a, "", ""},
 		"two machines, the first is named":       {"m_a", "m_b", a, "system", ""},
 		"two machines, the second is named":      {"m_a", "m_b", b, "user", ""},
-		"two machines, before the link exists":   {"m_a", "m_b", operator.Link{Machine: "m_b"}, "user", ""},
+		"two machines, before the link exists":   {"m_a", "m_b", sshlink.Link{Machine: "m_b"}, "user", ""},
 		"the machine has changed its scope":      {"m_b", none, b, "system", ""},
 		"the credential is lost":                 {"m_a", "", b, "user", ""},
 		"both credentials are lost":              {"", "", b, "user", ""},
 		"only the other machine is left":         {"m_a", none, b, "", "row_mismatch"},
 		"an unfinished install in another scope": {"", none, b, "", "row_mismatch"},
-		"an install finds the only installation": {none, "m_b", operator.Link{}, "user", ""},
-		"an install does not choose between two": {"m_a", "m_b", operator.Link{}, "", "two_installations"},
+		"an install finds the only installation": {none, "m_b", sshlink.Link{}, "user", ""},
+		"an install does not choose between two": {"m_a", "m_b", sshlink.Link{}, "", "two_installations"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

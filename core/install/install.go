@@ -198,7 +198,7 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 	}
 	l := newLink(op.inst, row, op.version)
 	l.Audience = id.OrderAudience
-	return false, detail, op.env.Links.Links().Save(ctx, l)
+	return false, detail, op.env.Links.Save(ctx, l)
 }
 
 // presentWithin limits the wait for a check that is late.

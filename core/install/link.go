@@ -7,24 +7,24 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/ssh/sshlink"
 )
 
 // Link verifies that the host is the given machine (R5), and then stores its SSH destination. If the agent is
 // stopped, Link checks the credential file instead, because `fleet start` cannot start the agent without a
 // link.
-func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags, sudo bool) (operator.Link, error) {
+func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags, sudo bool) (sshlink.Link, error) {
 	row, err := e.Plane.Machine(ctx, machine)
 	if err != nil {
-		return operator.Link{}, err
+		return sshlink.Link{}, err
 	}
-	m := e.newLinked(operator.Link{Machine: row.ID, Host: hostArg})
+	m := e.newLinked(sshlink.Link{Machine: row.ID, Host: hostArg})
 	if sudo {
 		m.link = m.link.ThroughSudo()
 	}
 	disconnect, err := m.connectWith(ctx, flags, openToChange)
 	if err != nil {
-		return operator.Link{}, err
+		return sshlink.Link{}, err
 	}
 	defer disconnect()
 	if m.inst.Found.Latched {
@@ -36,16 +36,16 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		err = markSudo(ctx, m.inst)
 	}
 	if err != nil {
-		return operator.Link{}, err
+		return sshlink.Link{}, err
 	}
 	l := newLink(m.inst, row, m.inst.Found.Current)
-	return l, e.Links.Links().Save(ctx, l)
+	return l, e.Links.Save(ctx, l)
 }
 
 // newLink returns a link to an installation. `version` is the content hash of the installed version.
-func newLink(inst *steps.Installation, row wire.Machine, version string) operator.Link {
+func newLink(inst *steps.Installation, row wire.Machine, version string) sshlink.Link {
 	dest := inst.Conn.Destination()
-	l := operator.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
+	l := sshlink.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
 		DataDir: inst.Dirs.Data, Runtime: inst.Dirs.Runtime, Scope: inst.Scope, Manager: inst.ManagerName(), Artifact: version,
 		Last: "ok", At: wire.TimeTextOf(time.Now())}
 	if dest.Sudo {

@@ -10,16 +10,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // linked is the installation of a machine that has a link. All operations on such a machine begin with its steps
 // "connect" and "match".
 type linked struct {
 	env      *Env
-	link     operator.Link
+	link     sshlink.Link
 	progress *steps.Progress
 	inst     *steps.Installation // nil until the step "connect" has found it
 }
@@ -53,7 +53,7 @@ func openToRead(ctx context.Context, host *search) (*steps.Installation, error) 
 	return inst, nil
 }
 
-func (e *Env) newLinked(l operator.Link) *linked {
+func (e *Env) newLinked(l sshlink.Link) *linked {
 	return &linked{env: e, link: l, progress: e.NewProgress(l.Host)}
 }
 
@@ -164,11 +164,11 @@ func (m *linked) matchOnDisk(ctx context.Context) error {
 
 // recordVersion stores in the link which version the machine runs.
 func (m *linked) recordVersion(ctx context.Context, id string) error {
-	return m.env.Links.Links().Update(ctx, m.link.Machine, func(l *operator.Link) { l.Artifact = id })
+	return m.env.Links.Update(ctx, m.link.Machine, func(l *sshlink.Link) { l.Artifact = id })
 }
 
 // learnAddress saves, on the workstation, the address that identifies this machine in signed orders.
 func (e *Env) learnAddress(id wire.Identity) error {
-	_, err := e.Links.Machines().LearnAddress(id.Row.Machine, id)
+	err := e.Links.LearnAddress(id.Row.Machine, id)
 	return err
 }

@@ -10,9 +10,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // The free space and inodes that an install needs. They cover the archive, two unpacked copies and a safety
@@ -77,7 +77,7 @@ func checkSpace(f *hostshell.Facts) error {
 // platform chooses the scope, the artifact and the service manager. It checks all preconditions before it creates
 // and locks the data directory, so that a refused install leaves nothing on the machine.
 func (op *installer) platform(ctx context.Context) (bool, string, error) {
-	host, err := op.env.newSearch(ctx, op.conn, operator.Link{})
+	host, err := op.env.newSearch(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
@@ -127,7 +127,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 		scope = place.System
 	}
 	if scope == "" {
-		existing, err := choose(preferAdmitted(all), operator.Link{})
+		existing, err := choose(preferAdmitted(all), sshlink.Link{})
 		if err != nil {
 			return nil, err
 		}

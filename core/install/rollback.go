@@ -5,13 +5,13 @@ import (
 
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/ssh/sshlink"
 )
 
 // Rollback returns to the version before the last update. Unlike Update, it does not wait for sessions to end,
 // because the current version may be broken and sessions survive the restart (R34). If agentd does not answer,
 // Rollback identifies the machine by its credential file, and restarts agentd through the service manager.
-func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, error) {
+func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	m := e.newLinked(l)
 	doc := m.progress.Doc
 	disconnect, err := m.connect(ctx, openToChange)
@@ -36,7 +36,7 @@ func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, err
 	if err != nil {
 		return doc, err
 	}
-	if err := e.Links.Machines().ForgetKey(l.Machine); err != nil { // the next connection shows whether that version signs
+	if err := e.Links.ForgetKey(l.Machine); err != nil { // the next connection shows whether that version signs
 		return doc, err
 	}
 	return doc, m.recordVersion(ctx, id)

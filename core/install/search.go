@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // search finds an account's installations on a host that is reached over SSH.
@@ -19,11 +19,11 @@ type search struct {
 	conn   sshConnection
 	facts  *hostshell.Facts
 	places steps.Sites
-	link   operator.Link // the machine that is wanted; empty if any will do
+	link   sshlink.Link // the machine that is wanted; empty if any will do
 }
 
 // newSearch collects the facts about the host, and computes where its installations can be.
-func (e *Env) newSearch(ctx context.Context, conn sshConnection, link operator.Link) (*search, error) {
+func (e *Env) newSearch(ctx context.Context, conn sshConnection, link sshlink.Link) (*search, error) {
 	facts, err := conn.current().Facts(ctx)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func (s *search) linkedDirs() ([]string, error) {
 	if s.link.DataDir != "" || s.env.Links == nil {
 		return []string{s.link.DataDir}, nil
 	}
-	links, err := s.env.Links.Links().All()
+	links, err := s.env.Links.All()
 	if err != nil {
 		return nil, err
 	}

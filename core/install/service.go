@@ -134,7 +134,7 @@ func (op *installer) linkStopped(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return op.env.Links.Links().Save(ctx, newLink(op.inst, row, op.version))
+	return op.env.Links.Save(ctx, newLink(op.inst, row, op.version))
 }
 
 // setMeetings stores --meetings on the machine. The agent looks at the file whenever it matters.

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/ssh/sshlink"
 )
 
 // uninstaller is one uninstall of a linked machine in progress.
@@ -19,7 +19,7 @@ type uninstaller struct {
 // Uninstall stops agentd, removes the service, deletes the machine record, removes the
 // files and removes the link. After an interruption, it can be run again. It refuses if
 // the machine has workspaces or running sessions, unless AcceptLostWork is set.
-func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, error) {
+func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	op := &uninstaller{linked: e.newLinked(l)}
 	disconnect, err := op.connect(ctx, op.open)
 	switch {
@@ -32,7 +32,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	if err != nil {
 		return op.progress.Doc, err
 	}
-	return op.progress.Doc, e.Links.Machines().Forget(ctx, l.Machine)
+	return op.progress.Doc, e.Links.Forget(ctx, l.Machine)
 }
 
 // open is the opener of an uninstall.

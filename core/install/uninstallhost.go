@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // hostUninstaller is one uninstall at an SSH destination in progress.
@@ -45,7 +45,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		return p.Doc, err
 	}
 	settleKeys := func() error {
-		again := operator.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
+		again := sshlink.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
 		if o.Sudo {
 			again = again.ThroughSudo()
 		}
@@ -79,7 +79,7 @@ func (op *hostUninstaller) close() {
 }
 
 func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
-	host, err := op.env.newSearch(ctx, op.conn, operator.Link{})
+	host, err := op.env.newSearch(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
@@ -127,7 +127,7 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 		op.undeleted = fault.New(f.Exit, f.Code, "the agent is removed, but the machine is not deleted at the plane: %w", err).WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " at the plane: " + err.Error(), ctx.Err()
 	}
-	linkErr := op.env.Links.Machines().Forget(ctx, machine)
+	linkErr := op.env.Links.Forget(ctx, machine)
 	if err != nil {
 		return true, "already deleted", linkErr
 	}

@@ -55,16 +55,8 @@ func (e *Env) settleKeys(ctx context.Context, p *steps.Progress, host *hostshell
 
 // ownKeys returns the fingerprints of the caller's keys.
 func (e *Env) ownKeys() []string {
-	if e.Links == nil || e.Links.Login().Key() == "" {
+	if e.Links == nil {
 		return nil
 	}
-	own := []string{e.Links.Login().Key()}
-	if v := e.Links.Team(); v != nil {
-		if me, key := v.Holder(own[0]); key != nil {
-			for _, other := range me.Keys {
-				own = append(own, other.Fingerprint)
-			}
-		}
-	}
-	return own
+	return e.Links.OwnKeys()
 }

@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
 // restored automatically if the new version fails to complete a check.
-func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error) {
+func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	m := e.newLinked(l)
 	doc := m.progress.Doc
 	disconnect, err := m.connect(ctx, openToChange)
@@ -54,7 +54,7 @@ var ErrNothing = errors.New("there is no newer version for the machine")
 // UpdateOver performs an automatic update over an existing connection, which it leaves open (R4). It installs
 // only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
 // update is also deferred while forwards or copies are active. It adds, changes and removes no plugin.
-func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, runs string) (*wire.Install, error) {
+func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
 	facts, err := conn.Facts(ctx)
 	if err != nil {
 		return nil, err

@@ -10,11 +10,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/client/proxy"
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
@@ -26,25 +23,17 @@ const (
 	meetingKeepalive = 15 * time.Second
 )
 
-// DialMeeting waits at the depot until the machine is there, and logs in. The connection has only channels to the agent.
-func DialMeeting(ctx context.Context, m *wire.MeetingPass) (*Conn, error) {
+// DialMeeting logs in over the stream that join() returns. The connection has only channels to the agent.
+func DialMeeting(ctx context.Context, m *wire.MeetingPass, join func(context.Context, *wire.MeetingPass) (net.Conn, error)) (*Conn, error) {
 	authority, err := ssh.NewPublicKey(ed25519.PublicKey(m.Authority))
 	if err != nil || len(m.Seed) != ed25519.SeedSize {
 		return nil, errors.New("the keys of the meeting are damaged")
 	}
-	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(m.Proxy), NoProxy: m.NoProxy}}
-	waiting, err := depot.Arrive(ctx, m.Place, depot.Person, route)
+	stream, err := join(ctx, m)
 	if err != nil {
 		return nil, err
 	}
-	stream, err := waiting.Join(ctx)
-	if err == nil {
-		return logInAtMeeting(ctx, stream, m, authority)
-	}
-	if errors.Is(err, context.Canceled) {
-		return nil, err
-	}
-	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot", m.Name)
+	return logInAtMeeting(ctx, stream, m, authority)
 }
 
 func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, authority ssh.PublicKey) (*Conn, error) {

@@ -11,6 +11,8 @@ var unreachable = []struct {
 	not  []string
 }{
 	{"core/protocol/...", []string{"core/command", "core/depot", "core/install", "core/ssh", "core/workstation"}},
+	{"core/install/...", []string{"core/workstation"}},
+	{"core/ssh/...", []string{"core/depot"}},
 	{"core/workstation/batch", []string{"core/command"}},
 	{"core/workstation/operator", []string{"core/command"}},
 	{"core/workstation/release", []string{"core/command"}},

@@ -138,13 +138,17 @@ func (u *autoUpdater) open(m server.Upkept) (*install.Env, operator.Link, error)
 
 // artifacts returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
 func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string) *compose.Composer {
-	key := func() (ssh.Signer, func(), error) { return u.key(in.Links, m) }
+	key := func() (ssh.Signer, func(), error) { return u.key(m) }
 	return &compose.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
 }
 
 // key returns the person's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
-func (u *autoUpdater) key(plane *operator.Plane, m server.Upkept) (ssh.Signer, func(), error) {
+func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
+	plane, err := u.Dirs.OpenPlane(m.Hello.Plane)
+	if err != nil {
+		return nil, nil, err
+	}
 	call := *u.Call.Call
 	call.Getenv = func(name string) string {
 		if socket := m.Conn.Config.IdentityAgent; name == "SSH_AUTH_SOCK" && socket != "" {

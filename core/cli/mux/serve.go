@@ -91,7 +91,7 @@ func runMux(ctx context.Context, b env.Build, c *factory.Call, shared string, ru
 			return e.connectRoute(ctx, route, note, output)
 		},
 		Meet: func(ctx context.Context, pass *wire.MeetingPass) (*ssh.Conn, error) {
-			conn, err := ssh.DialMeeting(ctx, pass)
+			conn, err := ssh.DialMeeting(ctx, pass, joinAtDepot)
 			return conn, operator.DepotFault(err)
 		},
 		Trusted: e.stillTrusted, Outcome: attempts.record, Build: programBuild(b),

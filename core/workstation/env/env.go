@@ -190,7 +190,7 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 		Sent:             func(int64, int64) {},
 	}
 	if p != nil {
-		in.Links = p
+		in.Links = linkStore{p.Links(), p}
 		in.PlaneURL = p.URL()
 		in.RootsPEM = p.RootsPEM()
 		if client != nil {

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Links has the SSH destinations of machines.
@@ -21,45 +21,8 @@ type Links struct{ plane *Plane }
 // Links returns that part of the plane's state.
 func (p *Plane) Links() Links { return Links{p} }
 
-// Link records a machine's SSH destination. Links are never sent to the plane.
-type Link struct {
-	Machine  string        `json:"machine"`
-	Name     string        `json:"name"` // the last known name of the machine
-	Host     string        `json:"host"` // the SSH destination, as the person typed it
-	SSHArgs  []string      `json:"ssh_args,omitempty"`
-	Account  string        `json:"account"`
-	DataDir  string        `json:"data_dir"`
-	Runtime  string        `json:"runtime_dir"`
-	Scope    string        `json:"scope"`
-	Manager  string        `json:"service_manager"`
-	Artifact string        `json:"artifact"`       // content hash of the version last installed
-	Last     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
-	At       wire.TimeText `json:"at,omitempty"`   // when the result in "Last" was recorded, in RFC 3339 format
-	Audience string        `json:"audience,omitempty"`
-}
-
-// Sudo reports whether the link leads from the person's own account through sudo to root's agent.
-func (l Link) Sudo() bool { return strings.HasPrefix(l.Manager, teamdir.SudoMark) }
-
-// ThroughSudo returns the link with the mark that Sudo reads.
-func (l Link) ThroughSudo() Link {
-	l.Manager = teamdir.SudoMark + l.Manager
-	return l
-}
-
-// Route resolves the link's destination.
-func (l Link) Route(ctx context.Context, resolver sshconfig.Resolver) (*sshconfig.Chain, error) {
-	flags, err := sshconfig.FlagsOf(l.SSHArgs)
-	if err != nil {
-		return nil, err
-	}
-	return resolver.Chain(ctx, l.Host, flags)
-}
-
-// Installation identifies the host and the data directory that a link points to.
-func (l Link) Installation() [3]string {
-	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
-}
+// Link records a machine's SSH destination.
+type Link = sshlink.Link
 
 type linkFile struct {
 	Links map[string]Link `json:"links"` // the key is the machine ID
@@ -249,24 +212,6 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 		}
 	}
 	return Link{}, false, nil
-}
-
-// UninstallAtHost returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
-// therefore keeps the machine record. The destination is written so that fleet cannot mistake it for a machine name.
-// The command refuses a later agent on the same host.
-func (l Link) UninstallAtHost() []string {
-	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
-	if l.Sudo() {
-		args = append(args, "--sudo")
-	} else if l.Scope != "" {
-		args = append(args, "--scope", l.Scope)
-	} else if !strings.ContainsAny(l.Host, "@:") {
-		args[2] = "ssh://" + l.Host
-	}
-	if l.Machine == "" {
-		return args
-	}
-	return append(args, "--only-id", l.Machine)
 }
 
 // Has reports whether exactly one link has this name or ID.

@@ -62,8 +62,6 @@ func (s Entries) sharedMachines() (map[string]sharedMachine, error) {
 	return shared, nil
 }
 
-func (l Link) destination() []string { return append([]string{l.Host}, l.SSHArgs...) }
-
 // application is one run of applyMachines.
 type application struct {
 	choice  TeamChoice
@@ -123,7 +121,7 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 	}
 	for id, was := range a.before {
 		_, stays := a.after[id]
-		if !stays && slices.Equal(links[id].destination(), was.Imported) {
+		if !stays && slices.Equal(links[id].Destination(), was.Imported) {
 			delete(links, id) // its signer has left, or the person has left the team
 		}
 	}
@@ -136,7 +134,7 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	if a.unsaved[m.ID] {
 		return was.Imported
 	}
-	own := linked && !slices.Equal(local.destination(), was.Imported)
+	own := linked && !slices.Equal(local.Destination(), was.Imported)
 	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
 	if own && !moved {
 		if m.Name != "" {
@@ -158,11 +156,11 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	flags.Identities = kept.Identities
 	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
 		DataDir: m.Link.DataDir, Runtime: m.Link.RuntimeDir, Scope: m.Link.Scope, Manager: m.Link.Manager}
-	if slices.Equal(link.destination(), local.destination()) {
+	if slices.Equal(link.Destination(), local.Destination()) {
 		link.Last, link.At = local.Last, local.At
 	}
 	links[m.ID] = link
-	return link.destination()
+	return link.Destination()
 }
 
 // allows reports whether a link needs no confirmation, or has the person's.

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -55,12 +56,8 @@ type Link struct {
 	Manager    string `toml:"service_manager" json:"service_manager"`
 }
 
-// SudoMark precedes the service manager in a link that leads through sudo. Released programs reject a link without an
-// account and a state file with a new field, but store this value without using it. The mark so survives on their computers.
-const SudoMark = "sudo:"
-
 // Sudo reports whether each person logs in to an account of their own, and reaches Account through sudo.
-func (l *Link) Sudo() bool { return strings.HasPrefix(l.Manager, SudoMark) }
+func (l *Link) Sudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoMark) }
 
 // Pin is the host key of an SSH server.
 type Pin struct {

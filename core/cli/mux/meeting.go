@@ -1,0 +1,27 @@
+package mux
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// joinAtDepot waits at the depot until the machine is there.
+func joinAtDepot(ctx context.Context, m *wire.MeetingPass) (net.Conn, error) {
+	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(m.Proxy), NoProxy: m.NoProxy}}
+	waiting, err := depot.Arrive(ctx, m.Place, depot.Person, route)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := waiting.Join(ctx)
+	if err == nil || errors.Is(err, context.Canceled) {
+		return stream, err
+	}
+	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot", m.Name)
+}
