@@ -18,15 +18,15 @@ import (
 	"fleet.example/fleet/core/cli/agent"
 	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/cli/session"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // fleet runs a data path command of the CLI against this machine's sockets.
@@ -55,7 +55,7 @@ func (m *machine) fleetTo(out io.Writer, to reach.Target, stdin string, args ...
 // fleetApp returns the CLI with only the data path commands.
 func (m *machine) fleetApp(to reach.Target) *command.App {
 	via := reachOver(to)
-	commands := slices.Concat(agent.Commands(env.Build{}, via), file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
+	commands := slices.Concat(agent.Commands(installenv.Build{}, via), file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
 	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: commands}
 }
 

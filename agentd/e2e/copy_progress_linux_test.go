@@ -13,10 +13,10 @@ import (
 	"github.com/creack/pty"
 
 	"fleet.example/fleet/core/cli/file"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // On a terminal, fleet shows the progress of a copy, with the total size for a single file,

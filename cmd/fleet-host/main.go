@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/system/single"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // version and artifactSigner are set by the build.
@@ -25,5 +25,5 @@ func main() {
 		widen.Stop()
 		single.Narrow()
 	}
-	os.Exit(cli.Main(os.Args, std, env.Build{Version: version, ArtifactSigner: artifactSigner}))
+	os.Exit(cli.Main(os.Args, std, installenv.Build{Version: version, ArtifactSigner: artifactSigner}))
 }

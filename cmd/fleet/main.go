@@ -5,8 +5,8 @@ package main
 import (
 	"os"
 
+	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/system/single"
-	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
 // version is set by the build.

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
@@ -171,7 +171,7 @@ func TestMachineThatMayBeSilentNeedsNoAdvice(t *testing.T) {
 }
 
 func TestEveryCommandOfAdviceParses(t *testing.T) {
-	app := App(noVariables, env.Build{})
+	app := App(noVariables, installenv.Build{})
 	var lines string
 	for _, item := range append(everythingWrong(adviceAdmin, "pi@box").Items(), everythingWrong(adviceAdmin, "").Items()...) {
 		for _, s := range item.Steps {

@@ -20,27 +20,27 @@ import (
 	"fleet.example/fleet/core/cli/rotate"
 	"fleet.example/fleet/core/cli/session"
 	"fleet.example/fleet/core/cli/signers"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/meet"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/cli/trust"
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // Main runs a command line of fleet and returns its exit code.
-func Main(args []string, std command.IO, b env.Build) int {
+func Main(args []string, std command.IO, b installenv.Build) int {
 	std.Getenv = factory.HideSecrets(std.Getenv)
 	return App(std.Getenv, b).Main(machine.OrGreeting(args), std)
 }
 
 // App returns the program fleet with its help, its completion and the programs on PATH.
-func App(getenv func(string) string, b env.Build) *command.App {
+func App(getenv func(string) string, b installenv.Build) *command.App {
 	app := program(getenv, b.Version, arrange(commands(b, reach.OverLinks())))
 	nameNeighbors("", app.Commands)
 	app.Topics = append(slices.Clip(app.Topics), environmentTopic(app))
@@ -67,14 +67,14 @@ func program(getenv func(string) string, version string, commands []*command.Com
 		ShortHelp:  true,
 		JSONNotes:  true,
 		Signals:    true,
-		Around:     teamcall.Around,
+		Around:     teamautosave.Around,
 		IsArgument: func(word string) bool { return isLinked(getenv, word) },
 		Config:     func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }
 
 // commands returns the table of commands. sections.go decides their places in the help.
-func commands(b env.Build, via reach.Reach) []*command.Command {
+func commands(b installenv.Build, via reach.Reach) []*command.Command {
 	return slices.Concat(
 		light(agent.Commands(b, via)...),
 		light(meet.Commands(via, meetingCommands)...),

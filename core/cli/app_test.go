@@ -9,14 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 func noVariables(string) string { return "" }
 
 func TestEveryCommandIsInASection(t *testing.T) {
-	for _, c := range App(noVariables, env.Build{}).Commands {
+	for _, c := range App(noVariables, installenv.Build{}).Commands {
 		if c.Group == "" && !c.Hidden {
 			t.Errorf("add %q to a section in sections.go", c.Name)
 		}
@@ -26,7 +26,7 @@ func TestEveryCommandIsInASection(t *testing.T) {
 func help(t *testing.T, words ...string) string {
 	t.Helper()
 	var out strings.Builder
-	if exit := Main(append([]string{"fleet", "help"}, words...), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{}); exit != 0 {
+	if exit := Main(append([]string{"fleet", "help"}, words...), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, installenv.Build{}); exit != 0 {
 		t.Fatalf("exit %d: %s", exit, &out)
 	}
 	return out.String()
@@ -42,7 +42,7 @@ func TestHelpListsEverydayCommandsInGroups(t *testing.T) {
 	if !strings.Contains(short, "fleet help all") {
 		t.Errorf("fleet help does not name fleet help all:\n%s", short)
 	}
-	for _, c := range App(noVariables, env.Build{}).Commands {
+	for _, c := range App(noVariables, installenv.Build{}).Commands {
 		entry := "\n  " + c.Name + " "
 		if strings.Contains(short, entry) != c.Basic || strings.Contains(all, entry) == c.Hidden {
 			t.Errorf("%s is in the wrong list", c.Name)
@@ -85,17 +85,17 @@ func TestEveryCommandHasJSON(t *testing.T) {
 			}
 			var out strings.Builder
 			line := slices.Concat(strings.Fields(name), flags, []string{"--help"})
-			if Main(line, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{}) != 0 {
+			if Main(line, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, installenv.Build{}) != 0 {
 				t.Errorf("%s: %s", name, &out)
 			}
 		}
 	}
-	check("fleet", App(noVariables, env.Build{}).Commands)
+	check("fleet", App(noVariables, installenv.Build{}).Commands)
 }
 
 func printed(line string) (string, int) {
 	var out strings.Builder
-	exit := Main(strings.Fields("fleet "+line), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{})
+	exit := Main(strings.Fields("fleet "+line), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, installenv.Build{})
 	return out.String(), exit
 }
 

@@ -4,25 +4,25 @@ import (
 	"context"
 	"errors"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // runFor implements mux.RunFor.
 func runFor(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int {
-	all := commands(env.Build{}, reach.ForClient(client, p))
+	all := commands(installenv.Build{}, reach.ForClient(client, p))
 	runForClient(client, all)
 	app := program(std.Getenv, "", all)
 	app.Around = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
 		if !allows(c.Mux(), c) { // before the mux reads a job's files, or asks the depot
 			return errDeclined
 		}
-		return teamcall.Around(ctx, c, run)
+		return teamautosave.Around(ctx, c, run)
 	}
 	return app.MainContext(ctx, args, std)
 }

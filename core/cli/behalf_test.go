@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // inMux lists the commands that the mux may run. Do not extend it: a command in the mux shares a process with all
@@ -41,7 +41,7 @@ func byPath(parent string, commands []*command.Command) map[string]*command.Comm
 
 func TestOnlyListedCommandsDeclareMux(t *testing.T) {
 	declared := map[string]command.Begins{}
-	for path, cmd := range byPath("", commands(env.Build{}, reach.Reach{})) {
+	for path, cmd := range byPath("", commands(installenv.Build{}, reach.Reach{})) {
 		if cmd.Mux.Begins != command.NotInMux {
 			declared[path] = cmd.Mux.Begins
 		}
@@ -62,7 +62,7 @@ func (idleClient) Begin(ctx context.Context, _ bool) (string, context.Context, e
 
 func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 	for _, reversed := range []bool{false, true} {
-		table := commands(env.Build{}, reach.Reach{})
+		table := commands(installenv.Build{}, reach.Reach{})
 		all := byPath("", table)
 		var ran []string
 		for path, cmd := range all {

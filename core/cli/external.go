@@ -13,9 +13,9 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/cli/complete"
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // As in git, a program named fleet-NAME on PATH becomes the command "fleet NAME". fleet starts the program

@@ -20,16 +20,16 @@ import (
 
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 const (
@@ -282,7 +282,7 @@ func fullNames(table []*command.Command, group string) (names []string) {
 var internalCommands = []string{"mux serve", "__manual", "__complete"}
 
 func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
-	for _, name := range fullNames(App(noVariables, env.Build{}).Commands, "") {
+	for _, name := range fullNames(App(noVariables, installenv.Build{}).Commands, "") {
 		if slices.Contains(internalCommands, name) {
 			continue
 		}
@@ -376,7 +376,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *factory.Call, lookup.Machine) (reach.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
 	}}
-	app := program(getenv, "1", commands(env.Build{Version: "1"}, via))
+	app := program(getenv, "1", commands(installenv.Build{Version: "1"}, via))
 	if strings.HasPrefix(name, "team ") || line == "approve --waiting" {
 		startHostileTeam(t, dir, func(line string) { app.MainContext(ctx, strings.Fields(line), std) })
 		checkHarmless(t, words, out.String()+errOut.String())

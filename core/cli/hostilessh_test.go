@@ -14,12 +14,12 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // serveHostileSSH runs an SSH server on loopback that accepts every key, and answers every command
@@ -112,7 +112,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := commands(env.Build{Version: "1"}, reach.OverLinks())
+	table := commands(installenv.Build{Version: "1"}, reach.OverLinks())
 	there := " u@127.0.0.1 -p " + port + " -i " + dir + "/key"
 	for _, line := range []string{
 		"test" + there, "test -v" + there, "trust --fingerprint " + fingerprint + there, "trust ls", "test" + there, "test --json" + there, "install -v" + there,

@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/cli/catalog"
 	"fleet.example/fleet/core/cli/install"
 	"fleet.example/fleet/core/cli/order"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
 

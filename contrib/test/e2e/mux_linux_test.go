@@ -20,8 +20,8 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
 // startMux makes the world's commands share connections, and starts the mux.

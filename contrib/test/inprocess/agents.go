@@ -17,17 +17,17 @@ import (
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/cli/session"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // Agents simulates the agents of all machines that have a link. The agent of db-9 is down.
@@ -154,5 +154,5 @@ func (a *Agents) Run(args ...string) (out, errOut string, exit int) {
 }
 
 func agentCommands(via reach.Reach) []*command.Command {
-	return slices.Concat(agent.Commands(env.Build{}, via), file.Commands(via), session.Commands(via))
+	return slices.Concat(agent.Commands(installenv.Build{}, via), file.Commands(via), session.Commands(via))
 }

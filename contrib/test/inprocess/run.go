@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // Run runs fleet in this process.
@@ -21,7 +21,7 @@ func (p *Plane) Run(args ...string) (out, errOut string, exit int) {
 func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
-	app := cli.App(p.Getenv, env.Build{Version: "1.2.3"})
+	app := cli.App(p.Getenv, installenv.Build{Version: "1.2.3"})
 	app.Signals = false // os/signal does not work inside synctest
 	var o, e bytes.Buffer
 	synctest.Test(p.t, func(*testing.T) {
@@ -34,6 +34,6 @@ func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 func (p *Plane) RunWithInput(stdin string, args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	var o, e bytes.Buffer
-	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.Getenv}, env.Build{Version: "1.2.3"})
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.Getenv}, installenv.Build{Version: "1.2.3"})
 	return o.String(), e.String(), exit
 }

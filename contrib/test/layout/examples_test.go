@@ -9,16 +9,16 @@ import (
 
 	agentd "fleet.example/fleet/agentd/cli"
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	depotd "fleet.example/fleet/core/depot/server"
-	"fleet.example/fleet/core/workstation/env"
 	planed "fleet.example/fleet/planed/cli"
 )
 
 func noVariables(string) string { return "" }
 
 func apps() []*command.App {
-	return []*command.App{cli.App(noVariables, env.Build{Version: "1"}), planed.App("1"), agentd.App("1"), depotd.App("1")}
+	return []*command.App{cli.App(noVariables, installenv.Build{Version: "1"}), planed.App("1"), agentd.App("1"), depotd.App("1")}
 }
 
 func TestEveryCommandHasExamplesThatParse(t *testing.T) {

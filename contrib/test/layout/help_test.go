@@ -9,14 +9,14 @@ import (
 
 	agentd "fleet.example/fleet/agentd/cli"
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 	planed "fleet.example/fleet/planed/cli"
 )
 
 // programs maps the name of each program that has help pages to its main function.
 var programs = map[string]func(args []string, std command.IO) int{
-	"fleet":  func(args []string, std command.IO) int { return cli.Main(args, std, env.Build{Version: "1"}) },
+	"fleet":  func(args []string, std command.IO) int { return cli.Main(args, std, installenv.Build{Version: "1"}) },
 	"planed": func(args []string, std command.IO) int { return planed.Main(args, std, "1") },
 	"agentd": func(args []string, std command.IO) int { return agentd.Main(args, std, "1") },
 }

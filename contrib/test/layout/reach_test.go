@@ -11,14 +11,11 @@ var unreachable = []struct {
 	not  []string
 }{
 	{"core/protocol/...", []string{"core/command", "core/depot", "core/install", "core/ssh", "core/workstation"}},
+	{"core/workstation/...", []string{"core/command"}},
 	{"core/install/...", []string{"core/workstation"}},
 	{"core/ssh/...", []string{"core/depot"}},
-	{"core/workstation/batch", []string{"core/command"}},
-	{"core/workstation/operator", []string{"core/command"}},
-	{"core/workstation/release", []string{"core/command"}},
 	{"core/workstation/release/planner", []string{"core/client/planeclient", "core/workstation/operator", "core/workstation/release/storage"}},
 	{"core/workstation/release/storage", []string{"core/workstation/release/planner"}},
-	{"core/workstation/team", []string{"core/command"}},
 }
 
 func TestIndirectImportsPointDown(t *testing.T) {

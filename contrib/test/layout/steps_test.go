@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli"
-	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/cli/support/installenv"
 )
 
 // stepArgs returns the arguments for fleet in a call that gives a remedy.Step its command, and nil for any other node.
@@ -49,7 +49,7 @@ func sampleOf(e ast.Expr) string {
 }
 
 func TestCommandOfEveryStepParses(t *testing.T) {
-	app := cli.App(noVariables, env.Build{})
+	app := cli.App(noVariables, installenv.Build{})
 	if app.CheckArgs(t.Context(), []string{"release", "sync", "--accept-gaps"}) == nil {
 		t.Fatal("the test accepts a wrong flag")
 	}
@@ -73,7 +73,8 @@ func TestCommandOfEveryStepParses(t *testing.T) {
 }
 
 func TestErrorsOfReleasesTeamsAndOrdersCarrySteps(t *testing.T) {
-	packages := []string{"core/workstation/release", "core/workstation/team", "core/workstation/batch", "core/cli/release", "core/cli/team", "core/cli/order"}
+	packages := []string{"core/workstation/release", "core/workstation/team", "core/workstation/batch", "core/cli/release", "core/cli/team", "core/cli/order",
+		"core/cli/support/batchcmd", "core/cli/support/releasecmd", "core/cli/support/teamautosave"}
 	eachSourceNode(t, func(path string, n ast.Node) {
 		if name, is := n.(*ast.SelectorExpr); is && name.Sel.Name == "WithHint" && below(path, packages...) {
 			t.Errorf("%s: use WithSteps instead of WithHint", path)

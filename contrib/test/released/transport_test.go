@@ -10,8 +10,8 @@ import (
 
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/mux"
 )
 
 // The mux of the second release knows no chosen transport. It must refuse the request, and not connect directly.

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // event is something that happens in an ordinary year. If it needs another event before it, it plays that event first.
@@ -109,7 +109,7 @@ func (w *world) play(e event) {
 // older than the team.
 func (w *world) begin() {
 	key, _ := w.newKey()
-	w.build = env.Build{Version: programVersion, ArtifactSigner: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
+	w.build = installenv.Build{Version: programVersion, ArtifactSigner: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
 	unused := []byte("no device runs this")
 	_, err := artifact.Build{OS: "linux", Arch: "amd64", Version: programVersion, Out: filepath.Join(w.dir, "artifacts"),
 		Links: map[string]string{artifact.Probes: artifact.Plugins},

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 const (
@@ -32,7 +32,7 @@ type world struct {
 	dir     string
 	network *network
 	server  *server
-	build   env.Build
+	build   installenv.Build
 	image   image
 	devices []*device // also those that are out of service
 

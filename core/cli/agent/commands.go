@@ -3,14 +3,14 @@
 package agent
 
 import (
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/meet"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/meet"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // Commands returns the commands of this package.
-func Commands(b env.Build, via reach.Reach) []*command.Command {
+func Commands(b installenv.Build, via reach.Reach) []*command.Command {
 	return append(meet.Commands(via, meetingCommands),
 		probeCommand(via),
 		proxyCommand(b),

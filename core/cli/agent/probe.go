@@ -6,14 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -38,7 +38,7 @@ and waits for the machine's next checks.`,
 		Max: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
-			command.Duration(&opts.timeout, "timeout", ask.AnswerWait, "give up on a machine after `D`; 0 means no limit"),
+			command.Duration(&opts.timeout, "timeout", planeops.AnswerWait, "give up on a machine after `D`; 0 means no limit"),
 		).With(probeSpec.Flags()...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runProbe(ctx, c, via, opts) }),
 	}
@@ -94,7 +94,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestProbe); err != nil {
+	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestProbe); err != nil {
 		return fanout.Outcome{}, err
 	}
 	latest, err := plane.Ask(ctx, one.ID, wire.RequestProbe)
@@ -107,7 +107,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration
 		latest, err = plane.Machine(ctx, one.ID)
 		return latest, err
 	}
-	if err := ask.AwaitAnswer(ctx, one, latest, limit, answered, fetch); err != nil {
+	if err := planeops.AwaitAnswer(ctx, one, latest, limit, answered, fetch); err != nil {
 		return fanout.Outcome{}, err
 	}
 	return probed(one, latest.Readiness), nil
@@ -118,7 +118,7 @@ func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	return fanout.Outcome{Document: doc, Words: view.Clean(view.ReadinessWords(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
-		screen.PrintBlockers(w, one.Label(), one.Call.Factory.HostOf(one.ID), r.Blockers)
+		termtable.PrintBlockers(w, one.Label(), one.Call.Factory.HostOf(one.ID), r.Blockers)
 		return flush()
 	}}
 }

@@ -6,19 +6,19 @@ import (
 	"errors"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}
 
-func proxyCommand(b env.Build) *command.Command {
+func proxyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "proxy",
 		Summary: "manage the proxy through which machines reach the plane",
@@ -28,18 +28,18 @@ unless set has --or-order. On this computer, fleet uses HTTPS_PROXY and NO_PROXY
 	}
 }
 
-func proxyShowCommand(b env.Build) *command.Command {
+func proxyShowCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "show",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "print the stored proxy of machines, without its password",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(proxySpec.Flags()...),
-		Run:     factory.Run(env.With(b, runProxyShow)),
+		Run:     factory.Run(installenv.With(b, runProxyShow)),
 	}
 }
 
-func runProxyShow(ctx context.Context, e *env.Env, c *factory.Call) error {
+func runProxyShow(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	sel, err := proxySpec.Parse(c.Call)
 	if err != nil {
 		return err
@@ -48,16 +48,16 @@ func runProxyShow(ctx context.Context, e *env.Env, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	return new(upkeep.Options).Run(ctx, c, sel, proxyCall{installer: installer, args: []string{"proxy", "show"}})
+	return new(agentmaint.Options).Run(ctx, c, sel, proxyCall{installer: installer, args: []string{"proxy", "show"}})
 }
 
 type proxySetOptions struct {
 	proxy   proxyflag.Options
 	force   bool
-	orOrder upkeep.Options
+	orOrder agentmaint.Options
 }
 
-func proxySetCommand(b env.Build) *command.Command {
+func proxySetCommand(b installenv.Build) *command.Command {
 	opts := new(proxySetOptions)
 	return &command.Command{
 		Name:    "set",
@@ -66,14 +66,14 @@ func proxySetCommand(b env.Build) *command.Command {
 		Help: `Each machine first tests the new setting, and keeps its old one if the plane does not
 answer. The agent uses the new setting at once. Sessions continue.
 
-` + upkeep.Help,
+` + agentmaint.Help,
 		Max:   -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags(), opts.orOrder.Flags()),
-		Run:   factory.Run(env.With(b, opts.run)),
+		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	choice, err := opts.proxy.Read(c.Call, true)
 	if err != nil {
 		return err
@@ -93,15 +93,15 @@ func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *factory.Cal
 	return opts.orOrder.Run(ctx, c, sel, proxyCall{installer: installer, args: args, input: input})
 }
 
-// proxyCall runs agentd proxy on a machine. It implements upkeep.Change.
+// proxyCall runs agentd proxy on a machine. It implements agentmaint.Change.
 type proxyCall struct {
 	installer *install.Env
 	args      []string
 	input     []byte
 }
 
-func (p proxyCall) AsOrder(wire.MachineAgent) (upkeep.Order, error) {
-	order := upkeep.AgentdOrder(p.args...)
+func (p proxyCall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
+	order := agentmaint.AgentdOrder(p.args...)
 	order.Input = p.input
 	return order, nil
 }

@@ -5,30 +5,30 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 type restartOptions struct {
-	orOrder upkeep.Options
+	orOrder agentmaint.Options
 	via     reach.Reach
 }
 
 var restartSpec = fanout.Spec{Does: "restart", Linked: true}
 
 func restartCommand(via reach.Reach) *command.Command {
-	opts := &restartOptions{via: via, orOrder: upkeep.Options{Find: via.Find}}
+	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find}}
 	return &command.Command{
 		Name:    "restart",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "restart the agent of a machine",
-		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + upkeep.Help,
+		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + agentmaint.Help,
 		Max:     -1,
 		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
 		Run:     factory.Run(opts.run),
@@ -43,7 +43,7 @@ func (opts *restartOptions) run(ctx context.Context, c *factory.Call) error {
 	return opts.orOrder.Run(ctx, c, sel, restart{opts.via})
 }
 
-// restart implements upkeep.Change.
+// restart implements agentmaint.Change.
 type restart struct{ via reach.Reach }
 
 func (r restart) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
@@ -51,11 +51,11 @@ func (r restart) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, 
 }
 
 // AsOrder returns a repair, because an order that hangs is a usual reason for a restart.
-func (restart) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	order := upkeep.AgentdOrder("restart")
+func (restart) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+	order := agentmaint.AgentdOrder("restart")
 	order.InTurn = false
 	order.Repair = true
-	return order, upkeep.RequireNewAgent(agent)
+	return order, agentmaint.RequireNewAgent(agent)
 }
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {

@@ -4,23 +4,23 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 var rollbackSpec = fanout.Spec{Does: "roll back", Linked: true}
 
 type rollbackOptions struct {
-	orOrder upkeep.Options
+	orOrder agentmaint.Options
 }
 
-func rollbackCommand(b env.Build) *command.Command {
+func rollbackCommand(b installenv.Build) *command.Command {
 	opts := new(rollbackOptions)
 	return &command.Command{
 		Name:    "rollback",
@@ -30,14 +30,14 @@ func rollbackCommand(b env.Build) *command.Command {
 returns to the current one by itself. A second rollback undoes the first. In a script that
 can run again, select the machines with --agent-version and the version that they leave.
 
-` + upkeep.Help,
+` + agentmaint.Help,
 		Max:   -1,
 		Flags: slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
-		Run:   factory.Run(env.With(b, opts.run)),
+		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *rollbackOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	sel, err := opts.orOrder.Parse(c.Call, rollbackSpec)
 	if err != nil {
 		return err
@@ -49,8 +49,8 @@ func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *factory.Cal
 	return opts.orOrder.Run(ctx, c, sel, rollback{installer})
 }
 
-// rollback implements upkeep.Change.
-type rollback struct{ installer *upkeep.Installer }
+// rollback implements agentmaint.Change.
+type rollback struct{ installer *agentmaint.Installer }
 
 func (r rollback) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	return r.installer.Do(ctx, one, "rolled back", rollBack)
@@ -61,9 +61,9 @@ func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.I
 }
 
 // AsOrder replaces a rollback that still waits, because the second one would undo the first.
-func (rollback) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	order := upkeep.AgentdOrder("rollback")
+func (rollback) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+	order := agentmaint.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"
 	order.RollsBack = true
-	return order, upkeep.RequireNewAgent(agent)
+	return order, agentmaint.RequireNewAgent(agent)
 }

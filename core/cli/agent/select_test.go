@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -55,7 +55,7 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 	}
 	return func(args ...string) (string, string, int) {
 		var o, e bytes.Buffer
-		exit := cli.Main(append([]string{"fleet-host"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: getenv}, env.Build{Version: "1"})
+		exit := cli.Main(append([]string{"fleet-host"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: getenv}, installenv.Build{Version: "1"})
 		return o.String(), e.String(), exit
 	}, asked
 }

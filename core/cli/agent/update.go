@@ -5,17 +5,17 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 type updateOptions struct {
@@ -25,7 +25,7 @@ type updateOptions struct {
 	timeoutSet bool
 	stayUp     time.Duration // how long a new version must run; 0 without --canary and --max-failed
 	losses     artifact.Losses
-	orOrder    upkeep.Options
+	orOrder    agentmaint.Options
 }
 
 // UpdatesTopic is fleet help updates.
@@ -43,8 +43,8 @@ automatic updates off. You can also set FLEET_UPDATES, or updates in the configu
 
 var updateSpec = fanout.Spec{Does: "update", Linked: true}
 
-func updateCommand(b env.Build) *command.Command {
-	opts := &updateOptions{orOrder: upkeep.Options{SignsOverSSH: true}}
+func updateCommand(b installenv.Build) *command.Command {
+	opts := &updateOptions{orOrder: agentmaint.Options{SignsOverSSH: true}}
 	return &command.Command{
 		Name:    "update",
 		Args:    "MACHINE…|SELECTOR",
@@ -64,7 +64,7 @@ newer version of it, fleet refuses, unless a flag names that plugin.
 --dry-run shows from which version to which each machine would go. If the version of this
 fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
 
-` + upkeep.Help + ` The orders need a depot (fleet help depot), and wait until
+` + agentmaint.Help + ` The orders need a depot (fleet help depot), and wait until
 nothing else runs on their machines.
 
 fleet also updates machines automatically: see fleet help updates.`,
@@ -77,11 +77,11 @@ fleet also updates machines automatically: see fleet help updates.`,
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
 			command.Duration(&opts.stayUp, "test-stay-up", time.Minute, "for test labs: replace the minute with `D`").Hidden(),
 		}),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *updateOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}

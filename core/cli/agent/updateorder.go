@@ -5,31 +5,31 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 // AsOrder returns the order that updates a machine with this agent.
-func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	step, err := p.step(agent)
 	if err != nil {
-		return upkeep.Order{}, err
+		return agentmaint.Order{}, err
 	}
-	var order upkeep.Order
+	var order agentmaint.Order
 	mayRemove := !reportsPlugins(agent) && len(p.opts.losses.Remove) > 0
 	if len(step.changes()) == 0 && !mayRemove {
 		order.Needless = "already runs " + step.to.String()
 	}
-	if order.Needless != "" && !upkeep.IsNewAgent(agent) {
+	if order.Needless != "" && !agentmaint.IsNewAgent(agent) {
 		return order, nil
 	}
 	order.Kind = wire.KindUpdate
 	order.Replaces = "fleet-update"
-	order.Complete = func(o *upkeep.Order) error { return p.complete(o, agent, step) }
-	return order, upkeep.RequireNewAgent(agent)
+	order.Complete = func(o *agentmaint.Order) error { return p.complete(o, agent, step) }
+	return order, agentmaint.RequireNewAgent(agent)
 }
 
 func reportsPlugins(agent wire.MachineAgent) bool {
@@ -40,7 +40,7 @@ func reportsPlugins(agent wire.MachineAgent) bool {
 //
 // This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
 // plane can deliver the order after a later update, so the machine refuses a downgrade that nobody has asked for.
-func (p *updatePlan) complete(order *upkeep.Order, agent wire.MachineAgent, step versionStep) error {
+func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, step versionStep) error {
 	art, err := step.to.Signed()
 	if err != nil {
 		return err
@@ -58,16 +58,16 @@ func (p *updatePlan) complete(order *upkeep.Order, agent wire.MachineAgent, step
 		args = append(args, p.opts.losses.Args()...)
 	}
 	args = append(args, filepath.Base(manifest))
-	script := upkeep.PlainUpdate
+	script := agentmaint.PlainUpdate
 	if p.opts.stayUp > 0 {
-		script = upkeep.WatchedUpdate
+		script = agentmaint.WatchedUpdate
 		args = slices.Insert(args, 0, p.opts.stayUp.String())
 	}
 	if !reportsPlugins(agent) {
-		script = upkeep.RequireKnownPlugins + script
+		script = agentmaint.RequireKnownPlugins + script
 		args = slices.Insert(args, 0, p.knownPlugins(agent, art))
 	}
-	work := upkeep.ShellOrder(script, args...).Work
+	work := agentmaint.ShellOrder(script, args...).Work
 	work.Replaces = order.Replaces
 	work.Alone = true
 	order.Work = work
@@ -75,7 +75,7 @@ func (p *updatePlan) complete(order *upkeep.Order, agent wire.MachineAgent, step
 	return nil
 }
 
-// knownPlugins returns the argument of upkeep.RequireKnownPlugins.
+// knownPlugins returns the argument of agentmaint.RequireKnownPlugins.
 func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
 	names := slices.DeleteFunc(slices.Clone(p.opts.losses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
 	for _, plugin := range art.Plugins {

@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -27,11 +27,11 @@ func (s versionStep) downgrades() bool { return artifact.Newer(s.from.Version, s
 
 func (s versionStep) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
 
-// updatePlan implements upkeep.Planned. It knows the versions of an update once Plan has succeeded.
+// updatePlan implements agentmaint.Planned. It knows the versions of an update once Plan has succeeded.
 type updatePlan struct {
 	opts      *updateOptions
-	env       *env.Env
-	installer *upkeep.Installer
+	env       *installenv.Env
+	installer *agentmaint.Installer
 
 	agents    map[string]wire.MachineAgent // by machine ID
 	artifacts *compose.Composer

@@ -1,12 +1,12 @@
 package artifact
 
 import (
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // Command returns fleet artifact.
-func Command(b env.Build) *command.Command {
+func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "artifact",
 		Summary: "build, verify and trust the archives that are installed on machines",

@@ -12,13 +12,13 @@ import (
 	"runtime"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/core/system/rmtree"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -32,7 +32,7 @@ type buildOptions struct {
 	signKey       string
 }
 
-func buildCommand(b env.Build) *command.Command {
+func buildCommand(b installenv.Build) *command.Command {
 	opts := new(buildOptions)
 	return &command.Command{
 		Name:       "build",
@@ -55,7 +55,7 @@ func buildCommand(b env.Build) *command.Command {
 	}
 }
 
-func (opts *buildOptions) run(ctx context.Context, b env.Build, c *factory.Call) error {
+func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factory.Call) error {
 	if !artifact.SupportedPlatform(opts.goos, opts.goarch) {
 		return artifact.Unsupported(opts.goos + "/" + opts.goarch)
 	}
@@ -89,7 +89,7 @@ func (opts *buildOptions) run(ctx context.Context, b env.Build, c *factory.Call)
 		}
 	}
 	ask := func(ctx context.Context, path string) (sdk.Description, string, error) {
-		e, err := env.New(b, c)
+		e, err := installenv.New(b, c)
 		if err != nil {
 			return sdk.Description{}, "", err
 		}

@@ -17,8 +17,8 @@ import (
 
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 func init() { programs.IgnoreInstalled() }
@@ -46,7 +46,7 @@ func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 		"--sign-key", signKey(t, home), "--with", probe},
 		command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: func(k string) string {
 			return map[string]string{"HOME": home, "XDG_RUNTIME_DIR": home}[k]
-		}}, env.Build{Version: "1"})
+		}}, installenv.Build{Version: "1"})
 	if exit != 1 || !strings.Contains(errOut.String(), "printed an invalid description") {
 		t.Errorf("exit %d: %s%s", exit, out.String(), errOut.String())
 	}

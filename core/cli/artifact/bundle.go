@@ -7,15 +7,15 @@ import (
 	"os"
 	"path/filepath"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )
@@ -28,7 +28,7 @@ type bundleOptions struct {
 	signKey      string
 }
 
-func bundleCommand(b env.Build) *command.Command {
+func bundleCommand(b installenv.Build) *command.Command {
 	opts := new(bundleOptions)
 	return &command.Command{
 		Name:    "bundle",
@@ -47,7 +47,7 @@ With --image, this is fleet image build.`,
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
 		),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -76,7 +76,7 @@ type bundleDoc struct {
 	Image   string `json:"image,omitempty"`
 }
 
-func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	out := opts.out
 	if st, err := os.Lstat(out); out == "" || out == "-" || err == nil && !st.Mode().IsRegular() {
 		return fault.Usagef("--out must name a regular file, not %q", out)
@@ -140,7 +140,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *factory.Call)
 }
 
 // addArtifact adds the agent with this computer's plugins, and the keys that verify it.
-func (opts *bundleOptions) addArtifact(e *env.Env, b *artifact.Bundle) error {
+func (opts *bundleOptions) addArtifact(e *installenv.Env, b *artifact.Bundle) error {
 	e.SignKey = opts.signKey
 	artifacts, err := e.Artifacts()
 	if err != nil {

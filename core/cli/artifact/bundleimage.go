@@ -4,17 +4,17 @@ import (
 	"context"
 	"fmt"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 func (opts *bundleOptions) checkImage(p *operator.Plane) error {
@@ -35,7 +35,7 @@ func addImage(ctx context.Context, c *factory.Call, p *operator.Plane, name stri
 	if err != nil {
 		return err
 	}
-	if err := teamcall.CheckMaySeal(ctx, c, p, client); err != nil {
+	if err := teamautosave.CheckMaySeal(ctx, c, p, client); err != nil {
 		return err
 	}
 	waiting, err := client.ImageRequests(ctx)

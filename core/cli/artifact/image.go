@@ -3,14 +3,14 @@ package artifact
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // ImageCommand returns fleet image. Its commands are also fleet artifact bundle --image, images and retire.
-func ImageCommand(b env.Build) *command.Command {
+func ImageCommand(b installenv.Build) *command.Command {
 	list := imagesCommand()
 	list.Name = "ls"
 	return &command.Command{
@@ -21,7 +21,7 @@ func ImageCommand(b env.Build) *command.Command {
 	}
 }
 
-func buildImageCommand(b env.Build) *command.Command {
+func buildImageCommand(b installenv.Build) *command.Command {
 	opts := new(bundleOptions)
 	return &command.Command{
 		Name:    "build",
@@ -35,7 +35,7 @@ The file is a secret: it has a new key, and a join token. The key admits nothing
 		Max:        1,
 		Positional: []*string{&opts.image},
 		Flags:      opts.flags(),
-		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error {
+		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			if opts.image == "" {
 				return fault.Usagef("the name of the image is empty")
 			}

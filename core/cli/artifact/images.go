@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -51,14 +51,14 @@ func showImages(ctx context.Context, c *factory.Call, p *operator.Plane) error {
 		return err
 	}
 	doc := imagesDoc{schemaImages, []imageDoc{}}
-	grid := &screen.Grid{Head: []string{"NAME", "MADE", "BY", "STATE"}, Flex: []int{0, 2}}
+	grid := &termtable.Grid{Head: []string{"NAME", "MADE", "BY", "STATE"}, Flex: []int{0, 2}}
 	for _, i := range images {
 		state := "in use"
 		if i.Retired {
 			state = "retired"
 		}
 		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.Made}, i.By, i.Retired})
-		grid.Add(screen.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
+		grid.Add(termtable.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
 	}
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, doc, doc.Images)
@@ -67,5 +67,5 @@ func showImages(ctx context.Context, c *factory.Call, p *operator.Plane) error {
 		c.Notef("no images; make one with: fleet image build NAME")
 		return nil
 	}
-	return grid.Write(screen.Of(c.Call))
+	return grid.Write(termtable.Of(c.Call))
 }

@@ -6,16 +6,16 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 )
 
-func trustCommand(b env.Build) *command.Command {
+func trustCommand(b installenv.Build) *command.Command {
 	return command.WithDone(&command.Command{
 		Name:       "trust",
 		Standalone: true,
@@ -23,11 +23,11 @@ func trustCommand(b env.Build) *command.Command {
 		Summary:    "trust the artifacts that are signed with a key",
 		Min:        1,
 		Max:        1,
-		Run:        factory.Run(env.With(b, runTrust)),
+		Run:        factory.Run(installenv.With(b, runTrust)),
 	})
 }
 
-func runTrust(_ context.Context, e *env.Env, c *factory.Call) error {
+func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	text, err := artifact.ReadFile(c.Arg(0), keyring.MaxFile)
 	if err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)

@@ -3,13 +3,13 @@ package artifact
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
-func verifyCommand(b env.Build) *command.Command {
+func verifyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:       "verify",
 		Standalone: true,
@@ -18,11 +18,11 @@ func verifyCommand(b env.Build) *command.Command {
 		Min:        1,
 		Max:        1,
 		Flags:      command.JSONFlags(false),
-		Run:        factory.Run(env.With(b, runVerify)),
+		Run:        factory.Run(installenv.With(b, runVerify)),
 	}
 }
 
-func runVerify(_ context.Context, e *env.Env, c *factory.Call) error {
+func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	signers, err := e.Signers()
 	if err != nil {
 		return err

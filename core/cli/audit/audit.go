@@ -6,15 +6,15 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -51,7 +51,7 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	since, err := ask.ParseSinceFilter(opts.since, time.Now())
+	since, err := planeops.ParseSinceFilter(opts.since, time.Now())
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 	}
 
 	names := auditNames{}
-	out := screen.NewLongList(c.Call, func(entries []wire.AuditEntry) *screen.Grid {
+	out := termtable.NewLongList(c.Call, func(entries []wire.AuditEntry) *termtable.Grid {
 		names.learn(ctx, client, entries)
 		return auditGrid(entries, names)
 	})
@@ -106,7 +106,7 @@ func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entri
 }
 
 // auditGrid formats audit entries as a table. A machine keeps its ID if it has no name, or shares it with another one.
-func auditGrid(entries []wire.AuditEntry, names auditNames) *screen.Grid {
+func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 	bearers := map[string]int{}
 	for _, name := range names {
 		bearers[name]++
@@ -118,13 +118,13 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *screen.Grid {
 		}
 		return party
 	}
-	g := &screen.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
+	g := &termtable.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
 	for _, e := range entries {
 		detail := map[string]string{}
 		for key, value := range e.Detail {
 			detail[key] = printable.Timestamp(value, time.Local)
 		}
-		g.Add(screen.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
+		g.Add(termtable.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(detail))...)
 	}
 	return g

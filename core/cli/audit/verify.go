@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 type verifyOptions struct {

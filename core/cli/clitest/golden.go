@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/contrib/test/golden"
-	"fleet.example/fleet/core/workstation/screen"
+	"fleet.example/fleet/core/cli/support/termtable"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")
@@ -20,10 +20,10 @@ func Golden(t *testing.T, name, got string) {
 
 // GoldenTable compares a table with a golden file. It prints the table 80 columns wide, then with colors, then 200
 // columns wide.
-func GoldenTable(t *testing.T, name string, g *screen.Grid) {
+func GoldenTable(t *testing.T, name string, g *termtable.Grid) {
 	t.Helper()
 	var plain, colored, wide strings.Builder
-	for _, s := range []screen.Screen{{W: &plain, Width: 80}, {W: &colored, Width: 80, Color: true}, {W: &wide, Width: 200}} {
+	for _, s := range []termtable.Screen{{W: &plain, Width: 80}, {W: &colored, Width: 80, Color: true}, {W: &wide, Width: 200}} {
 		if err := g.Write(s); err != nil {
 			t.Fatal(err)
 		}

@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/file"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // This file provides shell completion for values that only a machine knows. It uses only SSH connections that

@@ -6,17 +6,17 @@ import (
 	"os/exec"
 	"syscall"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot/serveflag"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/place/workstation"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Command returns fleet depot.
-func Command(b env.Build) *command.Command {
+func Command(b installenv.Build) *command.Command {
 	serve := serveflag.Command(runServe)
 	serve.Standalone = true
 	return &command.Command{

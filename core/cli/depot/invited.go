@@ -3,10 +3,10 @@ package depot
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 

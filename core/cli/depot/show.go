@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"path"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 type depotDoc struct {
@@ -74,7 +74,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	defer d.Close()
-	if finder, err := ordering.OpenFinder(c); err == nil { // a depot can be shown without a login
+	if finder, err := batchcmd.OpenFinder(c); err == nil { // a depot can be shown without a login
 		ownErr := finder.FreeFiles(ctx, d, "")
 		teamErr := finder.FreeTeamFiles(ctx, d)
 		if err := cmp.Or(ownErr, teamErr); err != nil {

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -25,7 +25,7 @@ type useOptions struct {
 	forMeetings       bool
 }
 
-func useCommand(b env.Build) *command.Command {
+func useCommand(b installenv.Build) *command.Command {
 	opts := new(useOptions)
 	return &command.Command{
 		Name:    "use",
@@ -51,7 +51,7 @@ one if they differ.`,
 			command.Bool(&opts.forMeetings, "for-meetings", "use this built-in depot only for meetings, beside a bucket, on this computer"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -94,7 +94,7 @@ func (opts *useOptions) bucket(name string, getenv func(string) string) (place d
 	return place, nil
 }
 
-func (opts *useOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	place, err := opts.place(c.Getenv)
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func useForMeetings(ctx context.Context, c *factory.Call, place depot.Location, 
 	if place.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot relay live connections")
 	}
-	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c.Call), c.Factory.DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveMeetings(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
 	if err := c.Factory.Dirs.KeepMeetingDepot(&place); err != nil {
@@ -154,7 +154,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *operator.Depot, key batc
 		return err
 	}
 	// The depot accepts a clock that is an hour behind its own.
-	room, err := batch.Reserve(ctx, ordering.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
+	room, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // cp -r site box:www creates www, so by the rule of cp(1) the same command would then write to www/site. A copy therefore leaves

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 type lsOptions struct {
@@ -129,10 +129,10 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 	if len(list) == 0 {
 		return nil
 	}
-	g := &screen.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
+	g := &termtable.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
 	for _, i := range list {
 		name := string(i.Name)
-		shade := screen.Plain
+		shade := termtable.Plain
 		switch i.Type {
 		case wire.FileDirectory:
 			name += "/"
@@ -140,12 +140,12 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 			name += " -> " + string(i.Target)
 		case wire.FileRegular:
 		default:
-			shade = screen.Warning
+			shade = termtable.Warning
 			name += " (" + i.Type + ")"
 		}
 		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
-		g.Add(screen.Cell{Text: i.Mode}, screen.Cell{Text: printable.Fit(owner, 65)}, screen.Cell{Text: strconv.FormatInt(i.Size, 10)},
-			screen.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, screen.Cell{Text: name, Shade: shade})
+		g.Add(termtable.Cell{Text: i.Mode}, termtable.Cell{Text: printable.Fit(owner, 65)}, termtable.Cell{Text: strconv.FormatInt(i.Size, 10)},
+			termtable.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, termtable.Cell{Text: name, Shade: shade})
 	}
-	return g.Write(screen.Of(c))
+	return g.Write(termtable.Of(c))
 }

@@ -5,17 +5,17 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-func audienceCommand(b env.Build) *command.Command {
+func audienceCommand(b installenv.Build) *command.Command {
 	return command.WithDone(&command.Command{
 		Name:    "audience",
 		Group:   command.Advanced,
@@ -31,13 +31,13 @@ this command with an ADDRESS that begins with renewed-. fleet verifies that valu
 address and the signing key, so nobody has to go to the machine.`,
 		Min: 2,
 		Max: 2,
-		Run: factory.Run(env.With(b, runAudience)),
+		Run: factory.Run(installenv.With(b, runAudience)),
 	})
 }
 
 // runAudience runs `fleet host audience`. It records an order address that a person has looked up on the
 // machine itself.
-func runAudience(ctx context.Context, e *env.Env, c *factory.Call) error {
+func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := lookup.CheckWord(c.Arg(0)); err != nil {
 		return err
 	}

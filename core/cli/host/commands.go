@@ -2,12 +2,12 @@
 package host
 
 import (
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // Commands returns the commands of this package.
-func Commands(b env.Build) []*command.Command {
+func Commands(b installenv.Build) []*command.Command {
 	return []*command.Command{
 		hostCommand(b),
 		sshConfigCommand(),

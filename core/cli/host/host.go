@@ -1,13 +1,13 @@
 package host
 
 import (
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-func hostCommand(b env.Build) *command.Command {
+func hostCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "host",
 		Summary: "manage links: the SSH destinations of machines, kept on this computer",

@@ -5,24 +5,24 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 type linkOptions struct {
 	machine, host string
-	destination   env.Destination
+	destination   installenv.Destination
 	local, sudo   bool
 }
 
-func linkCommand(b env.Build) *command.Command {
+func linkCommand(b installenv.Build) *command.Command {
 	opts := new(linkOptions)
 	return &command.Command{
 		Name:    "link",
@@ -39,12 +39,12 @@ In a team, the link replaces the team's, unless --local is given.`,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
-			With(env.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
-		Run: factory.Run(env.With(b, opts.run)),
+			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}

@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -43,7 +43,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 		c.Notef("no links; fleet install and fleet host link create them")
 		return nil
 	}
-	if err := linkGrid(links, time.Now()).Write(screen.Of(c.Call)); err != nil {
+	if err := linkGrid(links, time.Now()).Write(termtable.Of(c.Call)); err != nil {
 		return err
 	}
 	for _, l := range links {
@@ -54,21 +54,21 @@ func runLs(_ context.Context, c *factory.Call) error {
 	return nil
 }
 
-func linkGrid(links []operator.Link, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
+func linkGrid(links []operator.Link, now time.Time) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
 	for _, l := range links {
 		when := "-"
-		shade := screen.Bad
+		shade := termtable.Bad
 		if at, err := time.Parse(time.RFC3339Nano, string(l.At)); err == nil {
 			when = printable.Age(now.Sub(at))
 		}
 		if l.Last == "ok" || l.Last == "" {
-			shade = screen.Good
+			shade = termtable.Good
 		}
 		if l.Sudo() {
 			l.Host += " (sudo)"
 		}
-		g.Add(screen.Cell{Text: l.Name}, screen.Cell{Text: l.Host}, screen.Cell{Text: l.Last, Shade: shade}, screen.Cell{Text: when}, screen.Cell{Text: l.Machine})
+		g.Add(termtable.Cell{Text: l.Name}, termtable.Cell{Text: l.Host}, termtable.Cell{Text: l.Last, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
 	}
 	return g
 }

@@ -5,10 +5,10 @@ import (
 	"context"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 

@@ -10,6 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -20,13 +25,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 type admitOptions struct {
@@ -35,10 +35,10 @@ type admitOptions struct {
 	expires      time.Duration
 	replace      bool
 	skipExisting bool
-	catchUp      releasing.CatchUp
+	catchUp      releasecmd.CatchUp
 }
 
-func admitCommand(b env.Build) *command.Command {
+func admitCommand(b installenv.Build) *command.Command {
 	opts := new(admitOptions)
 	return &command.Command{
 		Name:    "admit",
@@ -55,7 +55,7 @@ Without a team, or in one that is not upgraded, give the first order from this c
 
 ` + replaceHelp + `
 
-` + releasing.CatchUpHelp + `
+` + releasecmd.CatchUpHelp + `
 
 fleet ls shows unused admissions, and fleet delete withdraws one. A program named fleet-admit on
 your PATH replaces this command.`,
@@ -69,7 +69,7 @@ your PATH replaces this command.`,
 			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are admitted already, so that the command can run again"),
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 		).With(opts.catchUp.Flags()...),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -176,7 +176,7 @@ func expandNames(words []string) (names []string, err error) {
 	return names, nil
 }
 
-func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	names, err := expandNames(c.Args)
 	if err != nil {
 		return err

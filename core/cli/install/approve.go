@@ -6,17 +6,17 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -27,10 +27,10 @@ type approveOptions struct {
 	waiting  bool
 	from     string
 	replace  bool
-	catchUp  releasing.CatchUp
+	catchUp  releasecmd.CatchUp
 }
 
-func approveCommand(b env.Build) *command.Command {
+func approveCommand(b installenv.Build) *command.Command {
 	opts := new(approveOptions)
 	return &command.Command{
 		Name:    "approve",
@@ -53,7 +53,7 @@ entry of --each, unless you give --with-each.
 
 ` + replaceHelp + `
 
-` + releasing.CatchUpHelp,
+` + releasecmd.CatchUpHelp,
 		Max:        1,
 		Positional: []*string{&opts.code},
 		Flags: command.ListFlags().With(opts.identity.flags()...).With(
@@ -62,7 +62,7 @@ entry of --each, unless you give --with-each.
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 			command.Bool(&opts.yes, "yes", "approve without a prompt"),
 		).With(opts.catchUp.Flags()...),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -83,7 +83,7 @@ func (opts *approveOptions) check() error {
 	return nil
 }
 
-func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := opts.check(); err != nil {
 		return err
 	}

@@ -21,9 +21,9 @@ import (
 	sshagent "golang.org/x/crypto/ssh/agent"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -124,7 +124,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	url = p.URL()
 	run := func(args ...string) (string, string, int) {
 		var out, errOut bytes.Buffer
-		exit := cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, env.Build{Version: "1"})
+		exit := cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, installenv.Build{Version: "1"})
 		return out.String(), errOut.String(), exit
 	}
 	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") || !strings.Contains(errOut, "none of it is verified") || strings.Contains(errOut, "\x1b") || touched != nil {

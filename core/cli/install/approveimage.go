@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -75,7 +75,7 @@ type approval struct {
 	doc     approvalsDoc
 }
 
-func (opts *approveOptions) runForCopies(ctx context.Context, e *env.Env, c *command.Call, labels map[string]string) (err error) {
+func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env, c *command.Call, labels map[string]string) (err error) {
 	var devices []device
 	if opts.from != "" {
 		if devices, err = readDevices(c.File(opts.from), c.Notef); err != nil {

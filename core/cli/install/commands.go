@@ -3,12 +3,12 @@
 package install
 
 import (
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // Commands returns the commands of this package.
-func Commands(b env.Build) []*command.Command {
+func Commands(b installenv.Build) []*command.Command {
 	return []*command.Command{
 		admitCommand(b),
 		approveCommand(b),

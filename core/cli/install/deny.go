@@ -3,14 +3,14 @@ package install
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-func denyCommand(b env.Build) *command.Command {
+func denyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "deny",
 		Args:    "CODE",
@@ -18,11 +18,11 @@ func denyCommand(b env.Build) *command.Command {
 		Min:     1,
 		Max:     1,
 		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(env.With(b, runDeny)),
+		Run:     factory.Run(installenv.With(b, runDeny)),
 	}
 }
 
-func runDeny(ctx context.Context, e *env.Env, c *factory.Call) error {
+func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if requestCode(c.Arg(0)) != "" {
 		return fault.Usagef("a copy of an image cannot be denied, because it would ask again").WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}

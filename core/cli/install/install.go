@@ -6,24 +6,24 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 type installOptions struct {
 	host           string
-	destination    env.Destination
+	destination    installenv.Destination
 	identity       identityOptions
 	proxy          proxyflag.Options
 	scope          string
@@ -35,7 +35,7 @@ type installOptions struct {
 	replace        bool
 	sudo           bool
 	yes            bool
-	catchUp        releasing.CatchUp
+	catchUp        releasecmd.CatchUp
 
 	// document, unless it is nil, gets the JSON document of a single install in place of standard output.
 	document func(*wire.Install)
@@ -44,7 +44,7 @@ type installOptions struct {
 	pace      fanout.Pace
 }
 
-func installCommand(b env.Build) *command.Command {
+func installCommand(b installenv.Build) *command.Command {
 	opts := new(installOptions)
 	return &command.Command{
 		Name:    "install",
@@ -66,7 +66,7 @@ Install unattended: a token cannot admit machines, so a script needs a person an
 key of its own. Run fleet person add once, and log in with the invitation and that key.
 The script then begins with fleet login URL --key FILE, which asks nothing.
 
-` + releasing.CatchUpHelp + `
+` + releasecmd.CatchUpHelp + `
 
 --replace moves a machine from another plane to this one. It also deletes the old machine
 of the same name, such as that of a reinstalled server, and gives its labels to the new one.
@@ -77,8 +77,8 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
 			command.Flags{
-				env.ScopeFlag(&opts.scope),
-				env.SudoFlag(&opts.sudo),
+				installenv.ScopeFlag(&opts.scope),
+				installenv.SudoFlag(&opts.sudo),
 				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
 				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
@@ -88,7 +88,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.Bool(&opts.yes, "yes", "do not ask; replace a machine only if --replace is given; let the hosts learn your sudo password"),
 			},
 			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -106,7 +106,7 @@ func (opts *installOptions) paceFlags() command.Flags {
 	}
 }
 
-func (opts *installOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	opts.host = strings.TrimSpace(c.Arg(0))
 	e.SignKey = opts.signKey
 	request, err := opts.request(c.Call)
@@ -156,7 +156,7 @@ func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 }
 
 func (opts *installOptions) check(c *command.Call) error {
-	if err := env.CheckScope(opts.scope); err != nil {
+	if err := installenv.CheckScope(opts.scope); err != nil {
 		return err
 	}
 	name := opts.identity.name
@@ -202,7 +202,7 @@ func (opts *installOptions) check(c *command.Call) error {
 }
 
 // installOne installs on the host that the argument names. The ten steps are in package install.
-func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *factory.Call, o install.Options) error {
+func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c *factory.Call, o install.Options) error {
 	plane, client, err := e.Call.Factory.Connect()
 	loggedIn := err == nil
 	if !loggedIn {
@@ -238,7 +238,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *facto
 	if err != nil {
 		return err
 	}
-	progress := env.ShowProgress(c.Call, installer)
+	progress := installenv.ShowProgress(c.Call, installer)
 	if !loggedIn {
 		installer.Plane = &byCode{client: client, call: c.Call, pause: progress.Done}
 	}

@@ -7,6 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
@@ -15,12 +19,8 @@ import (
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // manyHosts tells package fanout how to run fleet install --hosts.
@@ -32,13 +32,13 @@ var manyHosts = fanout.Spec{Does: "install", Previews: true}
 // (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
 type hostsRun struct {
 	replacer
-	env     *env.Env
+	env     *installenv.Env
 	byHost  map[string][]operator.Link
-	catchUp *releasing.CatchUp
+	catchUp *releasecmd.CatchUp
 }
 
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
-func (opts *installOptions) installMany(ctx context.Context, e *env.Env, base install.Options) error {
+func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, base install.Options) error {
 	pace := opts.pace
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call.Call, base, opts.hostsFile)
@@ -120,7 +120,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := differences(*m, o)
 	if name != nil {
-		if _, err := ask.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
+		if _, err := planeops.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
 			return nil, err
 		}
 		m.Name = o.Name
@@ -193,7 +193,7 @@ func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.F
 }
 
 // notePlugins names the plugins that new machines would get. A dry run does not know their platforms.
-func notePlugins(e *env.Env) {
+func notePlugins(e *installenv.Env) {
 	list, _ := e.Catalog.List() // the install reports a damaged lock file
 	for _, p := range list.Plugins {
 		if p.State == plugin.StateTaken && len(p.Platforms) > 0 {
@@ -204,7 +204,7 @@ func notePlugins(e *env.Env) {
 
 // noteNamesakes warns if other machines already have this name.
 func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.One, name string) {
-	for _, other := range ask.Namesakes(ctx, r.client, r.links, "", name) {
+	for _, other := range planeops.Namesakes(ctx, r.client, r.links, "", name) {
 		at.Notef("%s", other.String())
 	}
 }

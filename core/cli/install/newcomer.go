@@ -8,19 +8,19 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	teamcli "fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -45,7 +45,7 @@ func (n newcomer) describe() string {
 
 // newcomerFor changes nothing. Without "replace", the name must be free. With it, one machine must have the name.
 func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newcomer, error) {
-	taken := ask.Namesakes(ctx, plane.Client, nil, "", name)
+	taken := planeops.Namesakes(ctx, plane.Client, nil, "", name)
 	if replace && len(taken) == 0 {
 		taken = setAside(ctx, plane, name)
 	}
@@ -78,12 +78,12 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 }
 
 // setAside returns the machine that an interrupted replacement has renamed, and that still has its labels.
-func setAside(ctx context.Context, plane keyring.Admitter, name string) (found []ask.Namesake) {
+func setAside(ctx context.Context, plane keyring.Admitter, name string) (found []planeops.Namesake) {
 	list, _ := plane.Machines(ctx, wire.MachineFilter{Names: "old-*"}) // the caller then finds none to replace
 	for _, m := range list.Machines {
 		_, retired := m.Labels[naming.ReplacedLabel]
 		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == asideName(name, m.ID) {
-			found = append(found, ask.Namesake{Machine: m})
+			found = append(found, planeops.Namesake{Machine: m})
 		}
 	}
 	return found
@@ -151,7 +151,7 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 		return admit()
 	}
 	aside := asideName(n.name, n.old)
-	_, err := ask.Rename(ctx, plane.Plane, plane.Client, n.old, aside)
+	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.old, aside)
 	if err != nil && fault.Of(err).Exit == fault.NotFound { // somebody has deleted it since an interrupted approval
 		return admit()
 	}
@@ -163,7 +163,7 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 		n.retireOld(ctx, plane)
 		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.old)
 		n.noteLimitedKeys(plane)
-	} else if _, undoErr := ask.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
+	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)
 	}
 	return id, err
@@ -213,7 +213,7 @@ func asideName(name, id string) string {
 }
 
 // sendListAndReleases leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
-func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasing.CatchUp, machines []lookup.Machine) {
+func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasecmd.CatchUp, machines []lookup.Machine) {
 	if len(machines) == 0 {
 		return
 	}

@@ -8,15 +8,15 @@ import (
 	"slices"
 	"sync"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -53,15 +53,15 @@ type replacer struct {
 
 func newReplacer(c *factory.Call, p *operator.Plane, client *planeclient.Client, prompt question) replacer {
 	var once sync.Once // the hosts of one command are installed concurrently
-	record := func(ctx context.Context) { once.Do(func() { releasing.RecordVerdicts(ctx, c, "") }) }
-	return replacer{plane: p, client: client, links: ask.KnownLinks(p), ask: prompt, beforeDelete: record}
+	record := func(ctx context.Context) { once.Do(func() { releasecmd.RecordVerdicts(ctx, c, "") }) }
+	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), ask: prompt, beforeDelete: record}
 }
 
 // settle resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
 // of an existing machine, settle deletes the old record with the person's consent. Other clashes only produce a
 // note.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
-	for _, old := range ask.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
+	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := r.precedes(old, m, o)
 		if replace && r.ask != nil {
 			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane, so that the new one replaces it"); err != nil {
@@ -106,7 +106,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 
 // precedes reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
 // machine that was approved by its code.
-func (r replacer) precedes(old ask.Namesake, m wire.Machine, o install.Options) bool {
+func (r replacer) precedes(old planeops.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
 	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)

@@ -8,15 +8,15 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 )
 
 const schemaSetup = "fleet.setup/v1"
@@ -38,7 +38,7 @@ type setupOptions struct {
 	keysDir       string
 }
 
-func setupCommand(b env.Build) *command.Command {
+func setupCommand(b installenv.Build) *command.Command {
 	opts := &setupOptions{agent: installOptions{serviceManager: "auto"}}
 	return &command.Command{
 		Name:    "setup",
@@ -64,7 +64,7 @@ After an interruption, run the same command again. Until you are logged in, it t
 			command.Bool(&opts.agent.yes, "yes", "accept the plan with its URL; let the host learn your sudo password"),
 		}, opts.agent.destination.Flags()),
 		Light: true,
-		Run:   factory.Run(env.With(b, opts.run)),
+		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -96,7 +96,7 @@ type setup struct {
 	record   *planehost.Record
 }
 
-func (opts *setupOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	request, err := opts.agent.request(c.Call)
 	if err := cmp.Or(err, opts.check(c)); err != nil {
 		return err
@@ -130,13 +130,13 @@ func (s *setup) say(format string, args ...any) {
 }
 
 // prepareServer does all that needs root, and logs in.
-func (s *setup) prepareServer(ctx context.Context, e *env.Env, request install.Options) error {
+func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request install.Options) error {
 	installer, err := e.Installer(nil, nil)
 	if err != nil {
 		return err
 	}
 	if s.canAsk() {
-		installer.Ask = env.AskHostKey(s.call.Call)
+		installer.Ask = installenv.AskHostKey(s.call.Call)
 	}
 	account, err := installer.Contact(ctx, request)
 	if err != nil {

@@ -5,6 +5,9 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -13,16 +16,13 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // planSudo does what --sudo needs before the first connection. It returns the machines that leave a personal account, by the
 // destination of the install. Links decide that, and not the host's files, which any account there could forge.
-func (opts *installOptions) planSudo(ctx context.Context, e *env.Env, p *operator.Plane, hosts []install.Options) (map[string]operator.Link, error) {
-	links := ask.KnownLinks(p)
+func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *operator.Plane, hosts []install.Options) (map[string]operator.Link, error) {
+	links := planeops.KnownLinks(p)
 	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
 	if !usesSudo && !slices.ContainsFunc(links, operator.Link.Sudo) {
 		return nil, nil

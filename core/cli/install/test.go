@@ -7,21 +7,21 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/sdk"
 )
 
 type testOptions struct {
 	host        string
-	destination env.Destination
+	destination installenv.Destination
 	scope       string
 }
 
-func testCommand(b env.Build) *command.Command {
+func testCommand(b installenv.Build) *command.Command {
 	opts := new(testOptions)
 	return &command.Command{
 		Name:    "test",
@@ -36,14 +36,14 @@ HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test pins no host k
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
-		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(env.ScopeFlag(&opts.scope)),
-		Run:        factory.Run(env.With(b, opts.run)),
+		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(installenv.ScopeFlag(&opts.scope)),
+		Run:        factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	host := strings.TrimSpace(opts.host)
-	if err := env.CheckScope(opts.scope); err != nil {
+	if err := installenv.CheckScope(opts.scope); err != nil {
 		return err
 	}
 	if err := opts.destination.Check(c.Call, host); err != nil {
@@ -82,7 +82,7 @@ func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) e
 }
 
 // runProbes runs the locally installed probe plugins on a remote host.
-func runProbes(ctx context.Context, e *env.Env, h *hostshell.Remote) (map[string][]sdk.Finding, error) {
+func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.Remote) (map[string][]sdk.Finding, error) {
 	names, err := e.Catalog.Named(sdk.KindProbe)
 	if err != nil {
 		return nil, err

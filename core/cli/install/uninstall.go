@@ -6,33 +6,33 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 type uninstallOptions struct {
-	destination    env.Destination
+	destination    installenv.Destination
 	scope          string
 	onlyID         string
 	acceptLostWork bool
 	removeKeys     bool
 	sudo           bool
-	orOrder        upkeep.Options
+	orOrder        agentmaint.Options
 }
 
 var uninstallSpec = fanout.Spec{Does: "uninstall", Linked: true, Destructive: true}
 
-func uninstallCommand(b env.Build) *command.Command {
+func uninstallCommand(b installenv.Build) *command.Command {
 	opts := new(uninstallOptions)
 	return &command.Command{
 		Name:    "uninstall",
@@ -51,25 +51,25 @@ cleanup scripts. It keeps the files of workspaces that were created with --root.
 commands of running sessions continue, but nobody can reach them. Without that flag,
 the unsaved work of removed workspaces stays on the machine.
 
-` + upkeep.Help,
+` + agentmaint.Help,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
 			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet has written into authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
 		}),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
 // hostFlags returns the flags that apply only to a HOST.
 func (opts *uninstallOptions) hostFlags() command.Flags {
-	return opts.destination.Flags().With(env.ScopeFlag(&opts.scope), env.SudoFlag(&opts.sudo),
+	return opts.destination.Flags().With(installenv.ScopeFlag(&opts.scope), installenv.SudoFlag(&opts.sudo),
 		command.String(&opts.onlyID, "only-id", "", "with HOST, refuse unless the agent is that of the machine with this `ID`"))
 }
 
 // run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
 // such as -p. A mistyped machine name therefore never makes fleet connect to an unrelated host.
-func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := opts.orOrder.Check(c.Call); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *factory.Ca
 		return err
 	}
 	if !sel.DryRun {
-		releasing.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
+		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	}
 	installer, err := opts.orOrder.NewInstaller(e, sel)
 	if err != nil {
@@ -96,9 +96,9 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *factory.Ca
 	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeKeys: opts.removeKeys})
 }
 
-// uninstall implements upkeep.Change and upkeep.Finisher.
+// uninstall implements agentmaint.Change and agentmaint.Finisher.
 type uninstall struct {
-	installer      *upkeep.Installer
+	installer      *agentmaint.Installer
 	acceptLostWork bool
 	removeKeys     bool
 }
@@ -126,7 +126,7 @@ func (u uninstall) steps(ctx context.Context, in *install.Env, link operator.Lin
 	return in.Uninstall(ctx, link)
 }
 
-func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if _, err := fanout.Filter(c.Call); err != nil {
 		return err
 	}
@@ -140,12 +140,12 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
-	if err := cmp.Or(env.CheckScope(o.Scope), opts.destination.Check(c.Call, o.Host)); err != nil {
+	if err := cmp.Or(installenv.CheckScope(o.Scope), opts.destination.Check(c.Call, o.Host)); err != nil {
 		return err
 	}
 	p, client, err := e.Call.Factory.Connect()
 	if err == nil {
-		releasing.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
+		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
 		p, client = nil, nil
 	}
@@ -155,7 +155,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	}
 	in.AcceptLostWork = opts.acceptLostWork
 	in.RemoveKeys = opts.removeKeys
-	progress := env.ShowProgress(c.Call, in)
+	progress := installenv.ShowProgress(c.Call, in)
 	o.IgnoreMissing = uninstallSpec.IgnoresMissing(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
 		in.Ask = progress.Ask(c.Call)

@@ -5,23 +5,23 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.
 const removedWithin = time.Minute
 
-func (u uninstall) AsOrder(wire.MachineAgent) (upkeep.Order, error) {
+func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 	if u.acceptLostWork {
-		return upkeep.AgentdOrder("uninstall", "--accept-lost-work"), nil
+		return agentmaint.AgentdOrder("uninstall", "--accept-lost-work"), nil
 	}
-	return upkeep.AgentdOrder("uninstall"), nil
+	return agentmaint.AgentdOrder("uninstall"), nil
 }
 
 // Finish deletes the records of the machines that their orders have uninstalled. It fails if a record stays

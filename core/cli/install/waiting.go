@@ -8,14 +8,14 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -151,17 +151,17 @@ func (one imageCopy) doc() copyDoc {
 
 func (w waitingCopies) show(c *command.Call) error {
 	doc := waitingDoc{schemaWaiting, []copyDoc{}}
-	grid := &screen.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
+	grid := &termtable.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
 	for _, one := range w.copies {
-		state := screen.Cell{Text: "waiting"}
+		state := termtable.Cell{Text: "waiting"}
 		if one.begun != nil {
 			state.Text = "interrupted; approve it again"
 		}
 		if one.obstacle != "" {
-			state = screen.Cell{Text: "held: " + one.obstacle, Shade: screen.Bad}
+			state = termtable.Cell{Text: "held: " + one.obstacle, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(screen.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
+		grid.Add(append(termtable.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
 	}
 	if c.WantsJSON() {
 		return command.PrintList(c, doc, doc.Waiting)
@@ -170,7 +170,7 @@ func (w waitingCopies) show(c *command.Call) error {
 		c.Notef("no copy of an image waits now")
 		return nil
 	}
-	err := grid.Write(screen.Of(c))
+	err := grid.Write(termtable.Of(c))
 	for _, line := range w.nextSteps(doc.Waiting) {
 		c.Notef("%s", line)
 	}

@@ -7,17 +7,17 @@ import (
 	"slices"
 	"sync"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/releasecmd"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -79,7 +79,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 		}
 	}
 	if !selection.DryRun {
-		releasing.RecordVerdicts(ctx, c, "")
+		releasecmd.RecordVerdicts(ctx, c, "")
 	}
 	replaced := map[string]bool{}
 	for _, m := range machines {
@@ -200,7 +200,7 @@ func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outco
 		return fanout.Outcome{}, err
 	}
 	d.deleted.Store(one.ID, true)
-	return fanout.Outcome{Words: "deleted", Show: screen.ShowResult(one.ID, one.Name, "deleted")}, nil
+	return fanout.Outcome{Words: "deleted", Show: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
 }
 
 func (d *deletion) stillExists(m lookup.Machine) bool {

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -105,19 +105,19 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		c.Notef("no events for %s", view.Count(len(ids), "machine", "machines"))
 		return nil
 	}
-	return eventGrid(doc.Events).Write(screen.Of(c.Call))
+	return eventGrid(doc.Events).Write(termtable.Of(c.Call))
 }
 
 // period returns the times of --since and --until. The second one is zero without that flag.
 func (opts eventsOptions) period(now time.Time) (since, until time.Time, err error) {
-	if until, err = ask.ParseTime("--until", opts.until, now); err != nil {
+	if until, err = planeops.ParseTime("--until", opts.until, now); err != nil {
 		return since, until, err
 	}
 	end := now
 	if !until.IsZero() && until.Before(now) {
 		end = until
 	}
-	since, err = ask.ParseSince(opts.since, now)
+	since, err = planeops.ParseSince(opts.since, now)
 	since = cmp.Or(since, end.Add(-30*24*time.Hour))
 	if err == nil && !since.Before(end) {
 		err = fault.Usagef("--since must be in the past, and before --until")
@@ -151,14 +151,14 @@ func noteMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 	}
 }
 
-func eventGrid(events []wire.Event) *screen.Grid {
-	grid := &screen.Grid{Head: []string{"TIME", "MACHINE", "EVENT", "DURATION", "DETAIL"}, Flex: []int{4}}
+func eventGrid(events []wire.Event) *termtable.Grid {
+	grid := &termtable.Grid{Head: []string{"TIME", "MACHINE", "EVENT", "DURATION", "DETAIL"}, Flex: []int{4}}
 	for _, e := range events {
 		duration := cmp.Or(e.Duration(), "-")
 		if e.Ongoing() {
 			duration += " so far"
 		}
-		grid.Add(screen.Words(e.At.Shown(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
+		grid.Add(termtable.Words(e.At.Shown(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
 	}
 	return grid
 }

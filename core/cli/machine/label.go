@@ -7,20 +7,20 @@ import (
 	"strings"
 	"sync"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -31,19 +31,19 @@ func isLabelChange(arg string) bool {
 }
 
 func labelCommand(via reach.Reach) *command.Command {
-	catchUp := &releasing.CatchUp{ShowsPlan: true}
+	catchUp := &releasecmd.CatchUp{ShowsPlan: true}
 	return &command.Command{
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp + " --dry-run shows which versions the labels would change.\n\n" + ownLabelsHelp,
+		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasecmd.CatchUpHelp + " --dry-run shows which versions the labels would change.\n\n" + ownLabelsHelp,
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
 		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
 	}
 }
 
-func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *releasing.CatchUp) error {
+func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *releasecmd.CatchUp) error {
 	selection, err := labelSpec.Parse(c.Call)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	}
 	defer catchUp.Leave(ctx, c, via)
 	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
-	offerErr := teamcall.OfferLabels(ctx, c.Call, plane, l.earlier, !selection.Confirmed)
+	offerErr := teamautosave.OfferLabels(ctx, c.Call, plane, l.earlier, !selection.Confirmed)
 	return cmp.Or(labelErr, offerErr)
 }
 
@@ -101,7 +101,7 @@ type labelling struct {
 	plane   *operator.Plane
 	client  *planeclient.Client
 	req     wire.LabelRequest
-	catchUp *releasing.CatchUp
+	catchUp *releasecmd.CatchUp
 
 	mu      sync.Mutex
 	earlier []team.LabelDispute // the other labels of the machines that get their first signed one

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -186,7 +186,7 @@ func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.
 // printMachines prints a machine list page by page, as the pages arrive. The plane sorts by name. For any other order,
 // the machines first pass through a listSorter.
 func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
-	out := screen.NewLongList(c, layout.sortedGrid)
+	out := termtable.NewLongList(c, layout.sortedGrid)
 	sorter := &listSorter{key: layout.key, dir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.Add

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -101,13 +101,13 @@ func columnTexts(columns []column, m *wire.Machine) []string {
 }
 
 // columnGrid returns a table of the chosen columns. No value is shortened.
-func columnGrid(columns []column, machines []wire.Machine) *screen.Grid {
-	g := &screen.Grid{}
+func columnGrid(columns []column, machines []wire.Machine) *termtable.Grid {
+	g := &termtable.Grid{}
 	for _, c := range columns {
 		g.Head = append(g.Head, c.head())
 	}
 	for i := range machines {
-		g.Add(screen.Words(columnTexts(columns, &machines[i])...)...)
+		g.Add(termtable.Words(columnTexts(columns, &machines[i])...)...)
 	}
 	return g
 }
@@ -133,5 +133,5 @@ func writeCSV(c *command.Call, rows [][]string) error {
 	if c.NoHeader {
 		rows = rows[1:]
 	}
-	return screen.WriteCSV(c.Stdout.Raw(), rows)
+	return termtable.WriteCSV(c.Stdout.Raw(), rows)
 }

@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 // maxGroupBytes limits the memory for the groups of --count-by.
@@ -38,7 +38,7 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 		c.Notef("no machines")
 		return nil
 	}
-	return countGrid(columns, counts.Counts).Write(screen.Of(c))
+	return countGrid(columns, counts.Counts).Write(termtable.Of(c))
 }
 
 func (mc *machineCounter) add(m *wire.Machine) error {
@@ -81,7 +81,7 @@ func (mc *machineCounter) result() wire.Counts {
 	return doc
 }
 
-func countGrid(columns []column, counts []wire.Count) *screen.Grid {
+func countGrid(columns []column, counts []wire.Count) *termtable.Grid {
 	g := columnGrid(columns, nil)
 	g.Head = append(g.Head, "MACHINES", "PRESENT")
 	for _, group := range counts {
@@ -90,7 +90,7 @@ func countGrid(columns []column, counts []wire.Count) *screen.Grid {
 			texts = append(texts, cellText(group.Values[c.name]))
 		}
 		texts = append(texts, strconv.Itoa(group.Machines), strconv.Itoa(group.Present))
-		g.Add(screen.Words(texts...)...)
+		g.Add(termtable.Words(texts...)...)
 	}
 	return g
 }

@@ -7,13 +7,13 @@ import (
 	"strconv"
 	"sync"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -73,14 +73,14 @@ func sortByName(machines []wire.Machine) {
 }
 
 // sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
-func (l listLayout) sortedGrid(machines []wire.Machine) *screen.Grid {
+func (l listLayout) sortedGrid(machines []wire.Machine) *termtable.Grid {
 	if l.key == nil {
 		sortByName(machines)
 	}
 	return l.grid(machines)
 }
 
-func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
+func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	if l.columns != nil {
 		return columnGrid(l.columns, machines)
 	}
@@ -89,7 +89,7 @@ func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 		g.Head = append(g.Head, head...)
 		for i, m := range machines {
 			for _, text := range values(m) {
-				g.Rows[i] = append(g.Rows[i], screen.Cell{Text: view.Clean(text)})
+				g.Rows[i] = append(g.Rows[i], termtable.Cell{Text: view.Clean(text)})
 			}
 		}
 	}
@@ -112,8 +112,8 @@ func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 }
 
 // isInformative reports whether a column has a release, or several owners.
-func isInformative(g *screen.Grid, column int) bool {
-	return slices.ContainsFunc(g.Rows, func(row []screen.Cell) bool {
+func isInformative(g *termtable.Grid, column int) bool {
+	return slices.ContainsFunc(g.Rows, func(row []termtable.Cell) bool {
 		if g.Head[column] == "OWNER" {
 			return row[column].Text != g.Rows[0][column].Text
 		}
@@ -126,34 +126,34 @@ func releasesAndLabels(m wire.Machine) []string {
 }
 
 // machineGrid returns the columns that every table of machines has.
-func machineGrid(machines []wire.Machine) *screen.Grid {
-	g := &screen.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
+func machineGrid(machines []wire.Machine) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
 	for _, m := range machines {
 		g.Add(
-			screen.Cell{Text: view.MachineName(m.Name, m.ID)},
-			screen.Cell{Text: m.Presence, Shade: screen.ShadeOf(m.Presence)},
-			screen.Cell{Text: view.Age(m.LastCheckAgeS)},
-			screen.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: screen.ShadeOf(m.Lifecycle.State)},
+			termtable.Cell{Text: view.MachineName(m.Name, m.ID)},
+			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)},
+			termtable.Cell{Text: view.Age(m.LastCheckAgeS)},
+			termtable.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
 			readinessCell(m),
-			screen.Cell{Text: m.Owner},
+			termtable.Cell{Text: m.Owner},
 		)
 	}
 	return g
 }
 
 // readinessCell does not call a machine ready while one of its health checks fails, or while it gets no orders as a clone.
-func readinessCell(m wire.Machine) screen.Cell {
+func readinessCell(m wire.Machine) termtable.Cell {
 	r := m.Readiness
 	if r.State == wire.Ready && m.CloneSuspected {
-		return screen.Cell{Text: wire.ConcernClone, Shade: screen.Bad}
+		return termtable.Cell{Text: wire.ConcernClone, Shade: termtable.Bad}
 	}
 	if r.State == wire.Ready && r.FailsHealthCheck() {
-		return screen.Cell{Text: wire.CodeHealthFailing, Shade: screen.Warning}
+		return termtable.Cell{Text: wire.CodeHealthFailing, Shade: termtable.Warning}
 	}
 	if r.State == wire.Ready && m.Presence == wire.Absent { // an old report must not look green
-		return screen.Cell{Text: view.ReadinessWords(r)}
+		return termtable.Cell{Text: view.ReadinessWords(r)}
 	}
-	return screen.Cell{Text: view.ReadinessWords(r), Shade: screen.ShadeOf(r.State)}
+	return termtable.Cell{Text: view.ReadinessWords(r), Shade: termtable.ShadeOf(r.State)}
 }
 
 // shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.

@@ -5,10 +5,10 @@ import (
 	"reflect"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -16,10 +16,10 @@ import (
 // reports this once and tries again.
 func watchMachines(ctx context.Context, c *command.Call, layout listLayout, fetch func(context.Context) (wire.Machines, error)) error {
 	draw := watchLines(c, layout)
-	if !c.JSONLines && screen.CanRedraw(c) {
-		draw = func(list []wire.Machine) error { return screen.Redraw(c, layout.grid(list)) }
+	if !c.JSONLines && termtable.CanRedraw(c) {
+		draw = func(list []wire.Machine) error { return termtable.Redraw(c, layout.grid(list)) }
 	}
-	return screen.Watch(ctx, c, fetch, func(list wire.Machines) error {
+	return termtable.Watch(ctx, c, fetch, func(list wire.Machines) error {
 		layout.sort(list.Machines)
 		return draw(list.Machines)
 	})

@@ -8,17 +8,17 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -150,7 +150,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 		lines = contentLines(n, s.Caller)
 	}
 	heads := []string{head}
-	if len(head) > screen.Of(c.Call).Width {
+	if len(head) > termtable.Of(c.Call).Width {
 		heads = strings.SplitAfterN(head, ": ", 2)
 	}
 	for _, line := range append(heads, lines...) {

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/problem"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // The exit codes of a Nagios plugin: https://www.monitoring-plugins.org/doc/guidelines.html

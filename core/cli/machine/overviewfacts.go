@@ -8,16 +8,16 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -215,7 +215,7 @@ func (s *survey) readReleases(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	s.Releases, s.ReleasesErr = releasing.ListIfAny(ctx, s.call, s.plane)
+	s.Releases, s.ReleasesErr = releasecmd.ListIfAny(ctx, s.call, s.plane)
 }
 
 func (s *survey) readImages(ctx context.Context) {

@@ -3,12 +3,12 @@ package machine
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -54,11 +54,11 @@ func runRename(ctx context.Context, c *factory.Call, opts renameOptions) error {
 	if err != nil {
 		return err
 	}
-	m, err = ask.Rename(ctx, plane, client, m.ID, opts.name)
+	m, err = planeops.Rename(ctx, plane, client, m.ID, opts.name)
 	if err != nil {
 		return err
 	}
-	for _, other := range ask.Namesakes(ctx, client, ask.KnownLinks(plane), m.ID, m.Name) {
+	for _, other := range planeops.Namesakes(ctx, client, planeops.KnownLinks(plane), m.ID, m.Name) {
 		c.Notef("fleet: %s", other.Advice())
 	}
 	return printMachine(c, m)

@@ -9,16 +9,16 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -144,7 +144,7 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	}
 	row("readiness", "%s", m.Readiness.State)
 	if len(m.Readiness.Blockers) > 0 {
-		screen.PrintBlockers(w, view.MachineName(m.Name, m.ID), c.Factory.HostOf(m.ID), m.Readiness.Blockers)
+		termtable.PrintBlockers(w, view.MachineName(m.Name, m.ID), c.Factory.HostOf(m.ID), m.Readiness.Blockers)
 	}
 	if m.Accepting {
 		row("accepting", "true")

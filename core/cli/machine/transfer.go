@@ -3,15 +3,15 @@ package machine
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -64,11 +64,11 @@ func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) err
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
-	links := ask.KnownLinks(plane)
+	links := planeops.KnownLinks(plane)
 	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return transferOne(ctx, client, links, one, opts)
 	}, nil)
@@ -80,14 +80,14 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []operat
 		m, err = alreadyTransferred(ctx, client, one.ID, opts.to, err)
 	}
 	if err != nil {
-		return fanout.Outcome{}, ask.UnknownPerson(ctx, client, opts.to, err)
+		return fanout.Outcome{}, planeops.UnknownPerson(ctx, client, opts.to, err)
 	}
-	for _, other := range ask.Namesakes(ctx, client, links, m.ID, m.Name) {
+	for _, other := range planeops.Namesakes(ctx, client, links, m.ID, m.Name) {
 		one.Notef("%s", other.Advice())
 	}
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + view.Clean(m.Owner)
-	return fanout.Outcome{Document: m, Words: result, Show: screen.ShowResult(one.ID, one.Name, result)}, nil
+	return fanout.Outcome{Document: m, Words: result, Show: termtable.ShowResult(one.ID, one.Name, result)}, nil
 }
 
 // alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -74,14 +74,14 @@ func runWait(ctx context.Context, c *factory.Call, opts waitOptions) error {
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
 	w := &waiter{
 		opts:       opts,
 		client:     client,
-		fetch:      ask.NewFetcher(client, selection, machines),
+		fetch:      planeops.NewFetcher(client, selection, machines),
 		probeSlots: make(chan struct{}, maxProbeRequests),
 	}
 	return selection.Each(ctx, c, machines, w.waitForOne, nil)
@@ -94,7 +94,7 @@ const maxProbeRequests = 16
 type waiter struct {
 	opts       waitOptions
 	client     *planeclient.Client
-	fetch      ask.Fetcher
+	fetch      planeops.Fetcher
 	probeSlots chan struct{} // semaphore that limits concurrent requests to maxProbeRequests
 }
 
@@ -111,7 +111,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.One) (fanout.Outcom
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	m, err = ask.Until(ctx, m, stateTests[w.opts.state], w.opts.state, w.opts.timeout, poll)
+	m, err = planeops.Until(ctx, m, stateTests[w.opts.state], w.opts.state, w.opts.timeout, poll)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}

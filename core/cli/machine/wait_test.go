@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
 )
 
 func TestWaitAsksAtGrowingIntervals(t *testing.T) {
@@ -26,12 +26,12 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 			}
 			return wire.Machine{ID: clitest.IDWeb, Presence: wire.Present}, nil
 		}
-		got, err := ask.Until(t.Context(), m, stateTests["present"], "present", 0, fetch)
+		got, err := planeops.Until(t.Context(), m, stateTests["present"], "present", 0, fetch)
 		if err != nil || got.Presence != wire.Present || asked > 40 {
 			t.Error(got, err, asked)
 		}
 		start = time.Now()
-		_, err = ask.Until(t.Context(), m, stateTests["stopped"], "stopped", 30*time.Second, fetch)
+		_, err = planeops.Until(t.Context(), m, stateTests["stopped"], "stopped", 30*time.Second, fetch)
 		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
 			t.Error(err, time.Since(start))
 		}
@@ -39,13 +39,13 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		// timeout.
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
-		if _, err = ask.Until(ctx, m, stateTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
+		if _, err = planeops.Until(ctx, m, stateTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
 			t.Error(err)
 		}
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
-		if _, err = ask.Until(t.Context(), m, stateTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
+		if _, err = planeops.Until(t.Context(), m, stateTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
 			t.Error(err)
 		}
 	})

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -38,7 +38,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Test(t, func(t *testing.T) {
-			log := &attemptLog{env: &muxEnv{Env: &env.Env{Dirs: dirs}}, private: private}
+			log := &attemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, private: private}
 			for _, l := range links {
 				log.record(mux.Hello{Plane: p.URL(), Machine: l.Machine, Command: "one"}, io.EOF)
 			}

@@ -8,6 +8,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/mux/server"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -16,9 +19,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/mux/server"
 	"fleet.example/fleet/core/workstation/operator"
 )
 

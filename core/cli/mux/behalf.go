@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/cli/support/mux/server"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/place/workstation"
-	"fleet.example/fleet/core/workstation/mux/quick"
-	"fleet.example/fleet/core/workstation/mux/server"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // RunFor runs a command line for a client process, using the mux's connections, and returns the exit code. args, std

@@ -3,15 +3,15 @@ package mux
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/mux"
 )
 
 // Command returns fleet mux.
-func Command(b env.Build, runFor RunFor) *command.Command {
+func Command(b installenv.Build, runFor RunFor) *command.Command {
 	return &command.Command{
 		Name:    "mux",
 		Summary: "manage shared SSH connections",

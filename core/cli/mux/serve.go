@@ -17,6 +17,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/cli/support/mux/server"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -24,10 +28,6 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/mux"
-	"fleet.example/fleet/core/workstation/mux/server"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -39,7 +39,7 @@ const muxIdle = 10 * time.Minute
 const muxBallast = 12 << 20
 
 // serveCommand returns the hidden command with which other commands start the mux.
-func serveCommand(b env.Build, runFor RunFor) *command.Command {
+func serveCommand(b installenv.Build, runFor RunFor) *command.Command {
 	var socket string
 	return &command.Command{
 		Name:    "serve",
@@ -57,8 +57,8 @@ func serveCommand(b env.Build, runFor RunFor) *command.Command {
 }
 
 // runMux serves on the socket "shared". If that is "", it serves only the parent process.
-func runMux(ctx context.Context, b env.Build, c *factory.Call, shared string, runFor RunFor) error {
-	base, err := env.New(b, c)
+func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared string, runFor RunFor) error {
+	base, err := installenv.New(b, c)
 	if err != nil {
 		return err
 	}
@@ -192,14 +192,14 @@ func removeSocket(path string, own os.FileInfo) bool {
 }
 
 // programBuild returns the build ID of this program.
-func programBuild(b env.Build) mux.Build {
+func programBuild(b installenv.Build) mux.Build {
 	self, _ := os.Executable() // without it, the version alone identifies the build
 	return mux.BuildOf(self, b.Version)
 }
 
 // muxEnv answers the server's questions about host keys and links.
 type muxEnv struct {
-	*env.Env
+	*installenv.Env
 	planes sync.Map // see linksOf
 }
 

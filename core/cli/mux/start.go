@@ -3,9 +3,9 @@ package mux
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/mux"
 )
 
 func startCommand() *command.Command {

@@ -6,12 +6,12 @@ import (
 	"strconv"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/mux"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 func statusCommand() *command.Command {
@@ -45,7 +45,7 @@ func showMux(c *command.Call, m *wire.Mux) error {
 		c.Notef("no open connections")
 		return nil
 	}
-	if err := muxGrid(m, time.Now()).Write(screen.Of(c)); err != nil {
+	if err := muxGrid(m, time.Now()).Write(termtable.Of(c)); err != nil {
 		return err
 	}
 	for _, w := range m.Connections {
@@ -77,12 +77,12 @@ func updateWords(u wire.MuxUpdate) string {
 	return text
 }
 
-func muxGrid(m *wire.Mux, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
+func muxGrid(m *wire.Mux, now time.Time) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
 	for _, w := range m.Connections {
-		shade := map[string]screen.Shade{wire.MuxConnected: screen.Good, wire.MuxReconnecting: screen.Warning, wire.MuxDown: screen.Bad}[w.State]
-		g.Add(screen.Cell{Text: w.Host}, screen.Cell{Text: w.Destination}, screen.Cell{Text: w.State, Shade: shade}, screen.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
-			screen.Cell{Text: strconv.Itoa(w.Clients)}, screen.Cell{Text: w.Error})
+		shade := map[string]termtable.Shade{wire.MuxConnected: termtable.Good, wire.MuxReconnecting: termtable.Warning, wire.MuxDown: termtable.Bad}[w.State]
+		g.Add(termtable.Cell{Text: w.Host}, termtable.Cell{Text: w.Destination}, termtable.Cell{Text: w.State, Shade: shade}, termtable.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
+			termtable.Cell{Text: strconv.Itoa(w.Clients)}, termtable.Cell{Text: w.Error})
 	}
 	return g
 }

@@ -3,10 +3,10 @@ package mux
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/view"
 )
 

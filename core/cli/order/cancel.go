@@ -4,16 +4,16 @@ import (
 	"cmp"
 	"context"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -60,7 +60,7 @@ stay for fleet order retry --cancelled, until you cancel the batch once more.`,
 }
 
 func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *cancelOptions) error {
-	o, err := ordering.Open(c, via, opts.signKey)
+	o, err := batchcmd.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}

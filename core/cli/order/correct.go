@@ -4,10 +4,10 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // A retry runs the scripts that were signed. These hints are for the person who has changed a script instead.

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -36,7 +36,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all == (len(c.Args) > 0) {
 		return fault.Usagef("name the orders, or give only --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
 	}
-	finder, err := ordering.OpenFinder(c)
+	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}

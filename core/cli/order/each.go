@@ -3,11 +3,11 @@ package order
 import (
 	"path/filepath"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 )
 
 // eachHelp explains the flags of eachOptions in FilesTopic.
@@ -27,7 +27,7 @@ type eachOptions struct {
 func (o *eachOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.dir, "each", "", "bring `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
-		ordering.WithEachFlag(&o.withEach),
+		batchcmd.WithEachFlag(&o.withEach),
 	}
 }
 

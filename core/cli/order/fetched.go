@@ -9,6 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
@@ -17,10 +21,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -53,7 +53,7 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 
 // storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch. A failure of
 // the batch counts more than a failure to store its files.
-func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id string, members []batch.Member, dir string, ran error) error {
+func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, members []batch.Member, dir string, ran error) error {
 	someWait, err := storeEnded(ctx, c, client, id, members, dir)
 	if someWait || err != nil {
 		c.Notef("fleet: to ask the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
@@ -70,7 +70,7 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client
 	return ran
 }
 
-func storeEnded(ctx context.Context, c *command.Call, client *ordering.Client, id string, members []batch.Member, dir string) (someWait bool, _ error) {
+func storeEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, members []batch.Member, dir string) (someWait bool, _ error) {
 	found, err := client.Find(ctx, id)
 	if err != nil {
 		return false, err
@@ -101,7 +101,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, d
 	if r.depot == nil {
 		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithSteps(remedy.Look("", "help", "depot"))
 	}
-	finder, err := ordering.OpenFinder(c)
+	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}

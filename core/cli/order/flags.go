@@ -6,16 +6,16 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/scriptfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
 // orderOptions holds the flags that fleet run and fleet order submit share.
@@ -32,7 +32,7 @@ type orderOptions struct {
 	timeout            time.Duration
 	timeoutSet         bool
 	window             orderspec.Window
-	pacing             ordering.Pacing
+	pacing             batchcmd.Pacing
 	phases             phaseOptions
 	signKey            string
 }
@@ -59,7 +59,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		}.With(o.each.flags()...).For("files"),
 		o.phases.flags().For("verification"),
 		o.pacing.Flags().For("pacing"),
-		ordering.WindowFlags(&o.window).With(
+		batchcmd.WindowFlags(&o.window).With(
 			command.String(&o.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
 			command.Bool(&o.repair, "repair", "start beside hung and --alone orders, and although disk or memory is low"),

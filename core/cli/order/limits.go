@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
@@ -14,14 +16,12 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // checkOwnLimits refuses a person's work that the team's list forbids, with a machine's exit code. A typing mistake then
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
-func checkOwnLimits(c *factory.Call, client *ordering.Client, job batch.Job) error {
+func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) error {
 	p := client.Plane
 	isJob := c.WantsJSON() || c.Factory.Identity.Job != nil || c.Factory.Identity.HasToken()
 	hasLatestList := p.Membership().FollowsDepot() && c.Factory.ExchangeError() == nil

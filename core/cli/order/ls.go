@@ -8,6 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -15,12 +20,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -81,7 +81,7 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	case opts.watch && c.JSON:
 		return f, fault.Usagef("--watch and --json exclude each other").WithSteps(remedy.Fix("use --jsonl"))
 	}
-	since, err := ask.ParseSinceFilter(opts.since, time.Now())
+	since, err := planeops.ParseSinceFilter(opts.since, time.Now())
 	if err != nil {
 		return f, err
 	}
@@ -112,7 +112,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	finder, err := ordering.OpenFinder(c)
+	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c.Call), rereads: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {
-		list.teamRecords = ordering.OpenTeamRecords(c, finder)
+		list.teamRecords = batchcmd.OpenTeamRecords(c, finder)
 		defer list.teamRecords.Close()
 	}
 	if list.machines, err = selectedMachines(ctx, c.Call, finder.Client, machines); err != nil {
@@ -294,30 +294,30 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 	return ids, err
 }
 
-func orderGrid(list []wire.OrderRecord, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{1, 2, 5, 6}}
+func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
 		if o.Exit != nil && !o.Meeting { // a meeting's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
 		text := printable.Fit(workOf(o), 60)
-		g.Add(screen.Cell{Text: o.ID}, screen.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, screen.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, screen.Cell{Text: exit},
-			screen.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, screen.Cell{Text: cmp.Or(o.Signer, o.By())}, screen.Cell{Text: text})
+		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, termtable.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
+			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})
 	}
 	return g
 }
 
-func orderShade(o wire.OrderRecord) screen.Shade {
+func orderShade(o wire.OrderRecord) termtable.Shade {
 	switch {
 	case o.Meeting && o.State == wire.OrderDone:
-		return screen.Plain
+		return termtable.Plain
 	case o.Silent || o.State == wire.OrderCancelled:
-		return screen.Warning
+		return termtable.Warning
 	case o.State == wire.OrderRunning, o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0:
-		return screen.Good
+		return termtable.Good
 	case wire.OrderEnded(o.State):
-		return screen.Bad
+		return termtable.Bad
 	}
-	return screen.Plain
+	return termtable.Plain
 }

@@ -6,9 +6,9 @@ import (
 	"io"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 // listPrinter prints a list of orders part by part. After a failure, the JSON document lacks its end, so that no script takes
@@ -17,7 +17,7 @@ type listPrinter struct {
 	call  *command.Call
 	now   time.Time
 	begun bool
-	table *screen.Grid // the last part that was printed
+	table *termtable.Grid // the last part that was printed
 }
 
 func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
@@ -32,7 +32,7 @@ func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
 	table := orderGrid(part, p.now)
 	table.Follow(p.table)
 	p.table = table
-	return table.Write(screen.Of(p.call))
+	return table.Write(termtable.Of(p.call))
 }
 
 func (p *listPrinter) printLines(part []wire.OrderRecord) error {

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -16,10 +16,10 @@ import (
 // again.
 func watchOrders(ctx context.Context, c *command.Call, fetch func(context.Context) ([]wire.OrderRecord, error)) error {
 	draw := changedOrders(c)
-	if !c.JSONLines && screen.CanRedraw(c) {
-		draw = func(orders []wire.OrderRecord) error { return screen.Redraw(c, orderGrid(orders, time.Now())) }
+	if !c.JSONLines && termtable.CanRedraw(c) {
+		draw = func(orders []wire.OrderRecord) error { return termtable.Redraw(c, orderGrid(orders, time.Now())) }
 	}
-	return screen.Watch(ctx, c, fetch, draw)
+	return termtable.Watch(ctx, c, fetch, draw)
 }
 
 // changedOrders returns a function that prints the orders that are new or have changed, the oldest first.

@@ -6,18 +6,18 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/attach"
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -64,7 +64,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	if ref.Machine != "" && !c.WantsJSON() {
 		return r.onMachine(ctx, c, ref)
 	}
-	finder, err := ordering.OpenFinder(c)
+	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 	}
 	ref.Machine = m.ID
 	var o wire.OrderRecord
-	finder, planeErr := ordering.OpenFinder(c)
+	finder, planeErr := batchcmd.OpenFinder(c)
 	if planeErr == nil {
 		o, planeErr = findOrderBriefly(ctx, finder, ref)
 	}

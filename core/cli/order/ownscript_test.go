@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 func TestOnlyExactlyOwnScriptIsLeftOut(t *testing.T) {
 	shown := func(script string) string {
-		return titledCommand("title", upkeep.ShellOrder(script, "list", "", "signers sync", "7").Argv)
+		return titledCommand("title", agentmaint.ShellOrder(script, "list", "", "signers sync", "7").Argv)
 	}
 	if got := shown(install.SyncSignersOrder); got != "(title) agentd signers sync" {
 		t.Error(got)

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/scriptfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
 // phasesHelp explains the flags of phaseOptions in RolloutsTopic.

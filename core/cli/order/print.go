@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -98,7 +98,7 @@ func isOwnWork(kind string) bool {
 // titledCommand returns the title of a batch, and its command if fleet knows it. The title is only the submitter's word,
 // so it must not hide the command.
 func titledCommand(title string, argv []wire.Exact) string {
-	return strings.TrimSpace("(" + view.Clean(title) + ") " + command.Quote(upkeep.WithoutOwnScript(wordsOf(argv))...))
+	return strings.TrimSpace("(" + view.Clean(title) + ") " + command.Quote(agentmaint.WithoutOwnScript(wordsOf(argv))...))
 }
 
 // workOf says in one line what an order does.

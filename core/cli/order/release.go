@@ -5,18 +5,18 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // releaseHelp explains --release in RolloutsTopic.
@@ -41,7 +41,7 @@ func (o *releaseOptions) flags() command.Flags {
 		command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set),
 		command.Bool(&o.only, "only", "take all other machines out of the release"),
 		command.Bool(&o.acceptGap, "accept-gap", "publish although the depot has lost a version of the release"),
-		releasing.YesFlag(&o.yes),
+		releasecmd.YesFlag(&o.yes),
 	}
 }
 
@@ -82,7 +82,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 }
 
 // publish is fleet run --release.
-func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ordering.Client, selection *fanout.Selection, job batch.Job) error {
+func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, job batch.Job) error {
 	draft, err := opts.draft(selection)
 	if err != nil {
 		return err
@@ -99,22 +99,22 @@ func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *or
 	if err != nil {
 		return err
 	}
-	releasing.Show(c.Call, plan)
+	releasecmd.Show(c.Call, plan)
 	if selection.DryRun {
 		return endDryRun(ctx, c, selection, plan)
 	}
-	sent, err := releasing.Apply(ctx, c.Call, plan, opts.release.yes)
+	sent, err := releasecmd.Apply(ctx, c.Call, plan, opts.release.yes)
 	if err != nil {
 		return err
 	}
-	return releasing.Follow(ctx, client, book, sent, releasing.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
+	return releasecmd.Follow(ctx, client, book, sent, releasecmd.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
 }
 
 // endDryRun gives a script one result for each selected machine, as the dry run of any fleet run does. A person has read the plan.
 func endDryRun(ctx context.Context, c *factory.Call, selection *fanout.Selection, plan *release.Plan) error {
 	if command.IsTerminal(c.Stdout) && !c.WantsJSON() {
 		c.Notef("dry run, nothing was done")
-		return releasing.Foretell(plan)
+		return releasecmd.Foretell(plan)
 	}
 	var machines []lookup.Machine
 	outcomes := map[string]planner.Outcome{}
@@ -147,7 +147,7 @@ func previewOf(name string, o planner.Outcome) fanout.Outcome {
 }
 
 // retryRelease is fleet order retry for a batch of a release, which has everything in the depot.
-func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client, named *batch.Named, values batch.Values, opts *retryOptions) error {
+func retryRelease(ctx context.Context, c *command.Call, client *batchcmd.Client, named *batch.Named, values batch.Values, opts *retryOptions) error {
 	if len(values.Env) > 0 || len(values.Input) > 0 || opts.each.dirSet {
 		return fault.Usagef("a release keeps its variables, input and entries, so do not give them again")
 	}
@@ -159,13 +159,13 @@ func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client,
 	if err != nil {
 		return err
 	}
-	releasing.Show(c, plan)
-	sent, err := releasing.Apply(ctx, c, plan, opts.yes)
+	releasecmd.Show(c, plan)
+	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
 	if err != nil {
 		return err
 	}
 	if !opts.wait && !c.WantsJSON() {
 		noteRetried(c, sent.Members)
 	}
-	return releasing.Follow(ctx, client, book, sent, releasing.Following{Many: named.Batch().Counts.All > 1, Detach: !opts.wait})
+	return releasecmd.Follow(ctx, client, book, sent, releasecmd.Following{Many: named.Batch().Counts.All > 1, Detach: !opts.wait})
 }

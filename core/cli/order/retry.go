@@ -6,17 +6,17 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -66,10 +66,10 @@ has the same exit codes.`,
 			},
 			opts.values.flags(),
 			opts.each.flags(),
-			ordering.WindowFlags(&opts.window).For("the start"),
+			batchcmd.WindowFlags(&opts.window).For("the start"),
 			command.Flags{
 				keyring.Flag(&opts.signKey),
-				releasing.YesFlag(&opts.yes),
+				releasecmd.YesFlag(&opts.yes),
 				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),
 			},
 		),
@@ -90,7 +90,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 		return err
 	}
 	defer atEnd()
-	o, err := ordering.Open(c, via, opts.signKey)
+	o, err := batchcmd.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}

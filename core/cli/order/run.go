@@ -7,17 +7,17 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // runOptions holds the flags of fleet run and fleet order submit.
@@ -114,9 +114,9 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 		defer atEnd()
 	}
 	if opts.release.set {
-		return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return opts.publish(ctx, c, client, selection, job) })
+		return releasecmd.WithClient(c, via, opts.signKey, func(client *batchcmd.Client) error { return opts.publish(ctx, c, client, selection, job) })
 	}
-	client, err := ordering.Open(c, via, opts.signKey)
+	client, err := batchcmd.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 }
 
 // noteFetch says how to get the files of --fetch, unless no order of the batch has run or can still run.
-func noteFetch(ctx context.Context, c *command.Call, client *ordering.Client, id string) {
+func noteFetch(ctx context.Context, c *command.Call, client *batchcmd.Client, id string) {
 	found, err := client.Find(ctx, id)
 	mayBringFiles := func(o wire.OrderRecord) bool { return o.StartedAt != nil || !wire.OrderEnded(o.State) }
 	if err == nil && slices.ContainsFunc(found.Orders, mayBringFiles) {
@@ -177,7 +177,7 @@ func noteFetch(ctx context.Context, c *command.Call, client *ordering.Client, id
 }
 
 // request returns the batch that consists of the job.
-func (opts *runOptions) request(ctx context.Context, client *ordering.Client, job batch.Job) (batch.Request, error) {
+func (opts *runOptions) request(ctx context.Context, client *batchcmd.Client, job batch.Job) (batch.Request, error) {
 	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.batchPacing(len(job.Machines)), Needs: opts.newFlag()}
 	job.FirstOrder = request.Batch
 	if !opts.submitOnly {

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
@@ -42,7 +42,7 @@ func batchFormFlag(into *bool) command.Flag {
 }
 
 func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool) error {
-	finder, err := ordering.OpenFinder(c)
+	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 	if err != nil {
 		return err
 	}
-	teamRecords := ordering.OpenTeamRecords(c, finder)
+	teamRecords := batchcmd.OpenTeamRecords(c, finder)
 	defer teamRecords.Close()
 	teamRecords.Recall(ctx, found.Orders)
 	records := teamRecords.Records(found.Orders)

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true, Paced: true}

@@ -19,13 +19,13 @@ import (
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -147,7 +147,7 @@ func (w *orderWorld) getenv(k string) string { return w.env[k] }
 
 func (w *orderWorld) run(in string, args ...string) (out, errOut string, exit int) {
 	var o, e bytes.Buffer
-	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(in), Stdout: &o, Stderr: &e, Getenv: w.getenv}, env.Build{Version: "1"})
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(in), Stdout: &o, Stderr: &e, Getenv: w.getenv}, installenv.Build{Version: "1"})
 	return o.String(), e.String(), exit
 }
 

@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -32,7 +32,7 @@ type submitted struct {
 }
 
 // submitAndList submits a batch, and prints one result for each machine. With "wait", a result is the end of the order.
-func submitAndList(ctx context.Context, c *factory.Call, client *ordering.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
+func submitAndList(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
 	plan, err := client.Prepare(ctx, request)
 	if err != nil {
 		return err

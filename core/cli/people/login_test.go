@@ -16,9 +16,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -54,7 +54,7 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	}
 	for _, warns := range []bool{true, false} { // only the first login switches from dana to mo, so only it warns
 		var out, errOut bytes.Buffer
-		exit := cli.Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, env.Build{Version: "1"})
+		exit := cli.Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, installenv.Build{Version: "1"})
 		if exit != 0 || strings.Contains(errOut.String(), "this key belongs to mo, but your last login here was as dana") != warns {
 			t.Errorf("exit %d, want a warning: %t\n%s%s", exit, warns, &out, &errOut)
 		}

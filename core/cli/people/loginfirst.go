@@ -10,14 +10,14 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	depotcli "fleet.example/fleet/core/cli/depot"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/mux"
 )
 
 func logoutCommand() *command.Command {

@@ -8,12 +8,12 @@ import (
 	"io"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -54,7 +54,7 @@ func runPersonKeyAdd(ctx context.Context, c *factory.Call, opts personKeyAddOpti
 
 	change, err := client.AddKey(ctx, opts.name, key)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 func personKeyLsCommand() *command.Command {
@@ -37,22 +37,22 @@ func runPersonKeyLs(ctx context.Context, c *factory.Call, opts personOptions) er
 
 	person, err := client.Person(ctx, opts.name)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, person, person.Keys)
 	}
-	return keyGrid(person.Keys, time.Now()).Write(screen.Of(c.Call))
+	return keyGrid(person.Keys, time.Now()).Write(termtable.Of(c.Call))
 }
 
-func keyGrid(list []wire.PersonKey, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, Flex: []int{0, 1}}
+func keyGrid(list []wire.PersonKey, now time.Time) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, Flex: []int{0, 1}}
 	for _, k := range list {
 		used := "never"
 		if k.LastUsed != nil {
 			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
 		}
-		g.Add(screen.Cell{Text: k.Fingerprint}, screen.Cell{Text: k.Type}, screen.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, screen.Cell{Text: used})
+		g.Add(termtable.Cell{Text: k.Fingerprint}, termtable.Cell{Text: k.Type}, termtable.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, termtable.Cell{Text: used})
 	}
 	return g
 }

@@ -5,11 +5,11 @@ import (
 	"strconv"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 func personLsCommand() *command.Command {
@@ -38,7 +38,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := personGrid(list.Persons, me, time.Now()).Write(screen.Of(c.Call)); err != nil {
+	if err := personGrid(list.Persons, me, time.Now()).Write(termtable.Of(c.Call)); err != nil {
 		return err
 	}
 	for _, i := range list.Invitations {
@@ -48,13 +48,13 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 }
 
 // personGrid counts only the tokens that the plane shows to "me".
-func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
+func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
 	for _, p := range list {
-		state := screen.Cell{Text: "active"}
+		state := termtable.Cell{Text: "active"}
 		last := "never"
 		if p.Locked {
-			state = screen.Cell{Text: "locked", Shade: screen.Bad}
+			state = termtable.Cell{Text: "locked", Shade: termtable.Bad}
 		}
 		if p.LastLogin != nil {
 			last = printable.Age(now.Sub(p.LastLogin.Time)) + " ago"
@@ -63,8 +63,8 @@ func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *screen.Grid 
 		if me.Role == wire.RoleOwner || me.Name == p.Name {
 			tokens = strconv.Itoa(len(p.Tokens))
 		}
-		g.Add(screen.Cell{Text: p.Name}, screen.Cell{Text: p.Role}, state, screen.Cell{Text: strconv.Itoa(len(p.Keys))},
-			screen.Cell{Text: strconv.Itoa(p.Sessions)}, screen.Cell{Text: tokens}, screen.Cell{Text: last})
+		g.Add(termtable.Cell{Text: p.Name}, termtable.Cell{Text: p.Role}, state, termtable.Cell{Text: strconv.Itoa(len(p.Keys))},
+			termtable.Cell{Text: strconv.Itoa(p.Sessions)}, termtable.Cell{Text: tokens}, termtable.Cell{Text: last})
 	}
 	return g
 }

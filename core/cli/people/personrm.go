@@ -3,9 +3,9 @@ package people
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 func personRmCommand() *command.Command {
@@ -34,7 +34,7 @@ func runPersonRm(ctx context.Context, c *factory.Call, opts personOptions) error
 
 	change, err := client.RemovePerson(ctx, opts.name)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }

@@ -3,11 +3,11 @@ package people
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 type personRoleOptions struct {
@@ -45,7 +45,7 @@ func runPersonRole(ctx context.Context, c *factory.Call, opts personRoleOptions)
 
 	change, err := client.SetRole(ctx, opts.name, opts.role)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -38,7 +38,7 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 
 	person, err := client.Person(ctx, opts.name)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
 		return c.Print(person)

@@ -5,18 +5,18 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
 )
 
 type personUnlockOptions struct {
 	name  string
-	since string   // in the format of ask.ParseSince
+	since string   // in the format of planeops.ParseSince
 	keep  []string // fingerprints
 }
 
@@ -48,7 +48,7 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 	if err := checkName(o.name); err != nil {
 		return since, err
 	}
-	since, err = ask.ParseSince(o.since, now)
+	since, err = planeops.ParseSince(o.since, now)
 	switch {
 	case err != nil:
 		return since, err
@@ -75,11 +75,11 @@ func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOpti
 
 	before, err := client.Person(ctx, opts.name)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	change, err := unlockPerson(ctx, client, opts.name, since, opts.keep)
 	if err != nil {
-		return ask.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	if err := printPersonChange(c.Call, change); err != nil {
 		return err

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 func tokenLsCommand() *command.Command {
@@ -36,21 +36,21 @@ func runTokenLs(ctx context.Context, c *factory.Call) error {
 		c.Notef("no tokens")
 		return nil
 	}
-	return tokenGrid(list.Tokens, time.Now()).Write(screen.Of(c.Call))
+	return tokenGrid(list.Tokens, time.Now()).Write(termtable.Of(c.Call))
 }
 
-func tokenGrid(list []wire.Token, now time.Time) *screen.Grid {
-	g := &screen.Grid{Head: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, Flex: []int{0, 1, 2}}
+func tokenGrid(list []wire.Token, now time.Time) *termtable.Grid {
+	g := &termtable.Grid{Head: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, Flex: []int{0, 1, 2}}
 	for _, k := range list {
 		used := "never"
-		ends := screen.Cell{Text: "ended", Shade: screen.Bad}
+		ends := termtable.Cell{Text: "ended", Shade: termtable.Bad}
 		if k.LastUsed != nil {
 			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
 		}
 		if left := k.ExpiresAt.Sub(now); left > 0 {
-			ends = screen.Cell{Text: printable.Age(left)}
+			ends = termtable.Cell{Text: printable.Age(left)}
 		}
-		g.Add(screen.Cell{Text: k.Name}, screen.Cell{Text: k.Owner}, screen.Cell{Text: strings.Join(k.Scopes, ",")}, ends, screen.Cell{Text: used})
+		g.Add(termtable.Cell{Text: k.Name}, termtable.Cell{Text: k.Owner}, termtable.Cell{Text: strings.Join(k.Scopes, ",")}, ends, termtable.Cell{Text: used})
 	}
 	return g
 }

@@ -10,10 +10,10 @@ import (
 
 	"github.com/mdp/qrterminal/v3"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // maxQR is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // whoamiDoc adds to the plane's answer what only this computer knows.

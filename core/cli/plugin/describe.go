@@ -4,13 +4,13 @@ import (
 	"context"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/sdk"
 )
 
-func describeCommand(b env.Build) *command.Command {
+func describeCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "describe",
 		Args:    "PLUGIN|FILE",
@@ -18,11 +18,11 @@ func describeCommand(b env.Build) *command.Command {
 		Min:     1,
 		Max:     1,
 		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(env.With(b, runDescribe)),
+		Run:     factory.Run(installenv.With(b, runDescribe)),
 	}
 }
 
-func runDescribe(ctx context.Context, e *env.Env, c *factory.Call) error {
+func runDescribe(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	path, found, err := pluginPath(e, c.Arg(0))
 	if err != nil {
 		return err

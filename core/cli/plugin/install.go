@@ -7,17 +7,17 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/plugin"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 type installOptions struct {
 	system bool
 }
 
-func installCommand(b env.Build) *command.Command {
+func installCommand(b installenv.Build) *command.Command {
 	opts := new(installOptions)
 	return &command.Command{
 		Name:    "install",
@@ -35,7 +35,7 @@ must run on this computer. Give all builds at once, because they replace the for
 	}
 }
 
-func (opts *installOptions) run(ctx context.Context, b env.Build, c *factory.Call) error {
+func (opts *installOptions) run(ctx context.Context, b installenv.Build, c *factory.Call) error {
 	plugins, err := catalogToChange(b, c, opts.system)
 	if err != nil {
 		return err

@@ -5,22 +5,22 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/plugin"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
-func listCommand(b env.Build) *command.Command {
+func listCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
 		Flags:   command.ListFlags(),
-		Run:     factory.Run(env.With(b, runList)),
+		Run:     factory.Run(installenv.With(b, runList)),
 	}
 }
 
-func runList(_ context.Context, e *env.Env, c *factory.Call) error {
+func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	doc, err := e.Catalog.List()
 	if err != nil {
 		return fmt.Errorf("cannot list plugins: %w", err)

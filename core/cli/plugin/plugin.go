@@ -6,16 +6,16 @@ import (
 	"path/filepath"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 // Command returns fleet plugin.
-func Command(b env.Build) *command.Command {
+func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "plugin",
 		Summary: "manage plugins",
@@ -45,9 +45,9 @@ PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 const systemFlag = "system"
 
 // catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
-func catalogToChange(b env.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
+func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
 	if !system {
-		e, err := env.New(b, c)
+		e, err := installenv.New(b, c)
 		if err != nil {
 			return nil, err
 		}
@@ -67,7 +67,7 @@ func catalogToChange(b env.Build, c *factory.Call, system bool) (*plugin.Catalog
 }
 
 // pluginPath resolves a path or a plugin name to the plugin's executable.
-func pluginPath(e *env.Env, what string) (path string, found *plugin.Found, err error) {
+func pluginPath(e *installenv.Env, what string) (path string, found *plugin.Found, err error) {
 	if strings.ContainsRune(what, filepath.Separator) {
 		path, err = filepath.Abs(what)
 		return path, nil, err

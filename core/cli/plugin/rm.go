@@ -3,9 +3,9 @@ package plugin
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 type removeOptions struct {
@@ -13,7 +13,7 @@ type removeOptions struct {
 	system bool
 }
 
-func removeCommand(b env.Build) *command.Command {
+func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
 	return command.WithDone(&command.Command{
 		Name:       "rm",
@@ -27,7 +27,7 @@ func removeCommand(b env.Build) *command.Command {
 	})
 }
 
-func (opts *removeOptions) run(b env.Build, c *factory.Call) error {
+func (opts *removeOptions) run(b installenv.Build, c *factory.Call) error {
 	plugins, err := catalogToChange(b, c, opts.system)
 	if err != nil {
 		return err

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/sdk/conformance/hops"
@@ -22,12 +22,12 @@ import (
 
 type testOptions struct {
 	plugin      string
-	destination env.Destination
+	destination installenv.Destination
 	host        string
 	scope       string
 }
 
-func testCommand(b env.Build) *command.Command {
+func testCommand(b installenv.Build) *command.Command {
 	opts := new(testOptions)
 	return &command.Command{
 		Name:    "test",
@@ -50,11 +50,11 @@ provides the jump hosts and proxy commands for that. The transport gets the valu
 			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
 			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
 		}),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	path, _, err := pluginPath(e, opts.plugin)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) e
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
-	if err := env.CheckScope(o.Scope); err != nil {
+	if err := installenv.CheckScope(o.Scope); err != nil {
 		return err
 	}
 	options, err := sshconfig.ParseTransportOptions(o.SSH.TransportOptions)
@@ -89,7 +89,7 @@ func (opts *testOptions) run(ctx context.Context, e *env.Env, c *factory.Call) e
 }
 
 // testHere runs the read-only conformance checks for a plugin on this computer.
-func testHere(ctx context.Context, e *env.Env, path string, options map[string]string) (plugin.TestDoc, error) {
+func testHere(ctx context.Context, e *installenv.Env, path string, options map[string]string) (plugin.TestDoc, error) {
 	facts, err := localhost.Gather()
 	if err != nil {
 		return plugin.TestDoc{}, err
@@ -99,7 +99,7 @@ func testHere(ctx context.Context, e *env.Env, path string, options map[string]s
 }
 
 // testThere tests a plugin on a machine over SSH.
-func testThere(ctx context.Context, e *env.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
+func testThere(ctx context.Context, e *installenv.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
 	h, err := factory.FindHost(ctx, e.Call, o.Host, o.SSH)
 	if err != nil {
 		return plugin.TestDoc{}, err
@@ -109,7 +109,7 @@ func testThere(ctx context.Context, e *env.Env, path string, o install.Options, 
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
-	show := env.ShowProgress(e.Call.Call, in)
+	show := installenv.ShowProgress(e.Call.Call, in)
 	defer show.Done()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
 		in.Ask = show.Ask(e.Call.Call)
@@ -161,7 +161,7 @@ func relay(host string, port int) string {
 	return fmt.Sprintf("'%s' plugin relay '%s' %d", strings.ReplaceAll(self, "'", `'\''`), host, port)
 }
 
-func printTest(e *env.Env, doc plugin.TestDoc) error {
+func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 	if e.Call.WantsJSON() {
 		if err := e.Call.Print(doc); err != nil {
 			return err

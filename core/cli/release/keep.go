@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 func keepCommand(via reach.Reach) *command.Command {
@@ -55,7 +55,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 			return err
 		}
 		steps, err := book.Keep(ctx, r)
-		releasing.NoteSteps(c, steps, releasing.Noting{Withheld: true})
+		releasecmd.NoteSteps(c, steps, releasecmd.Noting{Withheld: true})
 		if err != nil {
 			return err
 		}

@@ -7,16 +7,16 @@ import (
 	"slices"
 	"strconv"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -76,21 +76,21 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 		return err
 	}
 	caller := advice.NewCaller(me, o.client.Plane.Team())
-	if err := releaseTable(list).Write(screen.Of(c)); err != nil {
+	if err := releaseTable(list).Write(termtable.Of(c)); err != nil {
 		return err
 	}
 	for _, r := range list {
 		if len(c.Args) > 0 && len(r.Machines) > 0 {
 			c.Stdout.Printf("\n")
-			err = cmp.Or(err, machineTable(r).Write(screen.Of(c)))
+			err = cmp.Or(err, machineTable(r).Write(termtable.Of(c)))
 		}
 		printRemarks(c, caller, r, len(c.Args) == 0)
 	}
 	return err
 }
 
-func releaseTable(list []planner.Summary) *screen.Grid {
-	table := &screen.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
+func releaseTable(list []planner.Summary) *termtable.Grid {
+	table := &termtable.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
 	switch {
 	case slices.ContainsFunc(list, func(r planner.Summary) bool { return r.Counts.Frozen > 0 }):
 		table.Head = append(table.Head, "AHEAD", "FROZEN")
@@ -109,7 +109,7 @@ func releaseTable(list []planner.Summary) *screen.Grid {
 	return table
 }
 
-func ringRow(name string, ring planner.Ring) []screen.Cell {
+func ringRow(name string, ring planner.Ring) []termtable.Cell {
 	good, machines := "-", "-"
 	if ring.State == history.Good {
 		good = ring.Version
@@ -118,28 +118,28 @@ func ringRow(name string, ring planner.Ring) []screen.Cell {
 		machines = ring.For.String()
 	}
 	n := ring.Counts
-	return append(screen.Words(name, good, machines, strconv.Itoa(n.Current)),
-		count(n.Behind, screen.Warning), count(n.Failed, screen.Bad), count(n.Unhealthy, screen.Bad), count(n.Ahead, screen.Warning), count(n.Frozen, screen.Plain))
+	return append(termtable.Words(name, good, machines, strconv.Itoa(n.Current)),
+		count(n.Behind, termtable.Warning), count(n.Failed, termtable.Bad), count(n.Unhealthy, termtable.Bad), count(n.Ahead, termtable.Warning), count(n.Frozen, termtable.Plain))
 }
 
-func count(n int, shade screen.Shade) screen.Cell {
+func count(n int, shade termtable.Shade) termtable.Cell {
 	if n == 0 {
-		shade = screen.Plain
+		shade = termtable.Plain
 	}
-	return screen.Cell{Text: strconv.Itoa(n), Shade: shade}
+	return termtable.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]screen.Shade{standing.Current: screen.Good, standing.Behind: screen.Warning, standing.Ahead: screen.Warning, standing.Failed: screen.Bad, standing.Unhealthy: screen.Bad}
+var shades = map[string]termtable.Shade{standing.Current: termtable.Good, standing.Behind: termtable.Warning, standing.Ahead: termtable.Warning, standing.Failed: termtable.Bad, standing.Unhealthy: termtable.Bad}
 
-func machineTable(r planner.Summary) *screen.Grid {
-	table := &screen.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
+func machineTable(r planner.Summary) *termtable.Grid {
+	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
 	for _, m := range r.Machines {
 		has := "-"
 		if m.Version != "" {
 			has = r.Name + "=" + m.Version
 		}
-		table.Add(screen.Cell{Text: m.Name}, screen.Cell{Text: m.Presence, Shade: screen.ShadeOf(m.Presence)}, screen.Cell{Text: has},
-			screen.Cell{Text: m.State, Shade: shades[m.State]}, screen.Cell{Text: cmp.Or(m.Why, "-")})
+		table.Add(termtable.Cell{Text: m.Name}, termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)}, termtable.Cell{Text: has},
+			termtable.Cell{Text: m.State, Shade: shades[m.State]}, termtable.Cell{Text: cmp.Or(m.Why, "-")})
 	}
 	return table
 }

@@ -5,14 +5,14 @@ import (
 	"maps"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 // reportedDoc has those fields of listDoc that the plane knows.
@@ -64,13 +64,13 @@ func listReported(ctx context.Context, c *factory.Call) error {
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, reportedDoc{schemaReleases, list}, list)
 	}
-	table := &screen.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
+	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
 	for _, r := range list {
 		for _, m := range r.Machines {
-			table.Add(screen.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
+			table.Add(termtable.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
 		}
 	}
-	return table.Write(screen.Of(c.Call))
+	return table.Write(termtable.Of(c.Call))
 }
 
 // byRelease groups the machines by the releases with these names, or by all releases if there are no names.

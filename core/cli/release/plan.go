@@ -4,23 +4,23 @@ import (
 	"cmp"
 	"context"
 
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // planOptions holds the flags that fleet release promote and back share.
 type planOptions struct {
 	dryRun, yes bool
-	releasing.Following
+	releasecmd.Following
 }
 
 func (opts *planOptions) planFlags() command.Flags {
 	return command.Flags{
 		command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
-		releasing.YesFlag(&opts.yes),
+		releasecmd.YesFlag(&opts.yes),
 		command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
 		fanout.GroupFlag(&opts.Group),
 	}
@@ -37,15 +37,15 @@ func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened
 	if !opts.dryRun && !c.WantsJSON() {
 		c.Notef("%s", head.doing)
 	}
-	releasing.Show(c, plan)
+	releasecmd.Show(c, plan)
 	if opts.dryRun {
-		return cmp.Or(printDryRun(c, plan, head), releasing.Foretell(plan))
+		return cmp.Or(printDryRun(c, plan, head), releasecmd.Foretell(plan))
 	}
-	sent, err := releasing.Apply(ctx, c, plan, opts.yes)
+	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
 	if err != nil {
 		return err
 	}
-	return releasing.Follow(ctx, o.client, o.book, sent, opts.Following)
+	return releasecmd.Follow(ctx, o.client, o.book, sent, opts.Following)
 }
 
 func printDryRun(c *command.Call, plan *release.Plan, head headline) error {

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -22,7 +22,7 @@ import (
 type promoteOptions struct {
 	version, signKey string
 	withEach         bool
-	pacing           ordering.Pacing
+	pacing           batchcmd.Pacing
 	window           orderspec.Window
 	selectOptions
 	planOptions
@@ -49,8 +49,8 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.version},
-		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), ordering.WindowFlags(&opts.window).For("the start"), opts.planFlags()).With(
-			ordering.WithEachFlag(&opts.withEach),
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), batchcmd.WindowFlags(&opts.window).For("the start"), opts.planFlags()).With(
+			batchcmd.WithEachFlag(&opts.withEach),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {

@@ -4,13 +4,13 @@ package release
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // Command returns fleet release.
@@ -52,13 +52,13 @@ func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.W
 
 // opened has the releases that a command works on.
 type opened struct {
-	client *ordering.Client
+	client *batchcmd.Client
 	book   *release.Book
 }
 
 // withReleases reads the releases with these names, or all, and calls use().
 func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
-	return releasing.WithClient(c, via, signKey, func(client *ordering.Client) error {
+	return releasecmd.WithClient(c, via, signKey, func(client *batchcmd.Client) error {
 		book, err := release.Open(ctx, client.Batches, names...)
 		if err != nil {
 			return err

@@ -4,18 +4,18 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -76,8 +76,8 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			command.Strings(&opts.again, "again", "install the version once more on these `MACHINES`: names, or a selector such as site=moor"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
 			windowFlag(&opts.Window),
-			releasing.YesFlag(&opts.yes),
-			ordering.WithEachFlag(&opts.WithEach),
+			releasecmd.YesFlag(&opts.yes),
+			batchcmd.WithEachFlag(&opts.WithEach),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -98,7 +98,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			if err := checkWindow(opts.Window); err != nil {
 				return err
 			}
-			return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return runSync(ctx, c.Call, client, opts) })
+			return releasecmd.WithClient(c, via, opts.signKey, func(client *batchcmd.Client) error { return runSync(ctx, c.Call, client, opts) })
 		}),
 	}
 }
@@ -123,7 +123,7 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	return nil
 }
 
-func runSync(ctx context.Context, c *command.Call, client *ordering.Client, opts *syncOptions) error {
+func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts *syncOptions) error {
 	client.DryRun = opts.dryRun
 	client.SkipsCache = opts.AcceptGap
 	book, err := release.Open(ctx, client.Batches, c.Args...)
@@ -132,16 +132,16 @@ func runSync(ctx context.Context, c *command.Call, client *ordering.Client, opts
 	}
 	var plans []syncPlan
 	opts.Show = func(plan *planner.Preview) {
-		releasing.ShowSync(c, plan, opts.dryRun)
+		releasecmd.ShowSync(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}
-	opts.Confirm = func(doubts []string) error { return releasing.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
+	opts.Confirm = func(doubts []string) error { return releasecmd.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
 	steps, err := book.Sync(ctx, opts.Sync)
 	if err != nil && len(steps) == 0 {
 		return err
 	}
 	if !c.WantsJSON() {
-		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.dryRun, Withheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
+		releasecmd.NoteSteps(c, steps, releasecmd.Noting{DryRun: opts.dryRun, Withheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
 	} else if err := c.Print(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}

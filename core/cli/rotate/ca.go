@@ -6,10 +6,10 @@ import (
 	"os"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 func cACommand() *command.Command {

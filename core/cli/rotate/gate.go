@@ -3,11 +3,11 @@ package rotate
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
 type gateOptions struct {

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -99,14 +99,14 @@ func runRotate(ctx context.Context, c *factory.Call, opts rotateOptions) error {
 	}
 	c = silenced(c, opts.quiet) // the client still warns of a token that expires
 
-	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
 	r := &credentialRotation{
 		opts:   opts,
 		client: client,
-		fetch:  ask.NewFetcher(client, selection, machines),
+		fetch:  planeops.NewFetcher(client, selection, machines),
 		slots:  make(chan struct{}, askAtOnce),
 	}
 	var failures failureLog
@@ -121,7 +121,7 @@ func runRotate(ctx context.Context, c *factory.Call, opts rotateOptions) error {
 type credentialRotation struct {
 	opts   rotateOptions
 	client *planeclient.Client
-	fetch  ask.Fetcher
+	fetch  planeops.Fetcher
 	slots  chan struct{} // semaphore that limits concurrent requests to askAtOnce
 }
 
@@ -151,7 +151,7 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 
 	answered := func(m wire.Machine) bool { return !isPending(m, asked) }
 	poll := func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, one.ID) }
-	m, err = ask.Until(ctx, m, answered, "rotated", r.opts.timeout, poll)
+	m, err = planeops.Until(ctx, m, answered, "rotated", r.opts.timeout, poll)
 	switch {
 	case err == nil && r.opts.kind != "" && m.Credential.Kind != r.opts.kind:
 		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s now has a credential of kind %s",
@@ -239,7 +239,7 @@ func rotationOutcome(m wire.Machine, status string, asked *wire.Time, words, det
 		Detail:      detail,
 	}
 	words = status + ": " + words
-	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: screen.ShowResult(m.ID, m.Name, words)}
+	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: termtable.ShowResult(m.ID, m.Name, words)}
 }
 
 // rotationBlocker returns the blocker that prevents the machine from rotating its credential. It returns nil if there

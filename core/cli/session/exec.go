@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/attach"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/attach"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/mux/quick"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 type execOptions struct {

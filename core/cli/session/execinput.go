@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"io"
 
+	"fleet.example/fleet/core/cli/support/scriptfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/scriptfile"
 )
 
 // maxSharedInput is the size limit, in bytes, for standard input when fleet exec runs on several machines. The

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"syscall"
 
+	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
-	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
 // resumePoint says where to continue a command that the mux started but did not finish. It is zero for a new

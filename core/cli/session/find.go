@@ -6,14 +6,14 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/sessionid"
 	"fleet.example/fleet/core/system/promptlock"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 // nameFlag is the value of --name.
@@ -124,9 +124,9 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 	defer release()
 	table := overviewGrid("#")
 	for i, s := range running {
-		table.Add(append(screen.Words(strconv.Itoa(i+1)), overviewCells(s)...)...)
+		table.Add(append(termtable.Words(strconv.Itoa(i+1)), overviewCells(s)...)...)
 	}
-	out := screen.Of(c)
+	out := termtable.Of(c)
 	out.W = c.Stderr.Raw()
 	if err := table.Write(out); err != nil {
 		return nil, err

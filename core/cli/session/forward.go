@@ -10,6 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/attach"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/meet"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -17,11 +21,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
-	"fleet.example/fleet/core/workstation/attach"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/meet"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
 

@@ -12,13 +12,13 @@ import (
 	"net/http/httputil"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/socket/loopback"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 // This file serves the agent's API on a local port, for programs that cannot use a UNIX socket. The program

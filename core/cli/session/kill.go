@@ -9,13 +9,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 type killOptions struct {

@@ -5,16 +5,16 @@ import (
 	"io"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/logtext"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 type logsOptions struct {
@@ -48,7 +48,7 @@ func logsCommand(via reach.Reach) *command.Command {
 			command.Bool(new(bool), "jsonl", "print JSON Lines").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
 			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
-			command.Duration(&opts.timeout, "timeout", ask.AnswerWait, "with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
+			command.Duration(&opts.timeout, "timeout", planeops.AnswerWait, "with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
 			command.Bool(&opts.uploaded, "uploaded", "print the log that the machine uploaded last"),
 		}.With(logsSpec.Flags()...),
 		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
@@ -141,7 +141,7 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(plane))
+	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(plane))
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 }
 
 func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
-	if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 		return fanout.Outcome{}, err
 	}
 	m, err := plane.AskForLog(ctx, one.ID, opts.lines)
@@ -165,7 +165,7 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{Document: m, Words: "requested", Show: func(c *command.Call) error {
-			c.Notef("%s: the log is requested; %s", one.Label(), ask.WhenAnswered(m))
+			c.Notef("%s: the log is requested; %s", one.Label(), planeops.WhenAnswered(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
 			return nil
 		}}, nil
@@ -204,7 +204,7 @@ func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m
 		}
 		return m, nil
 	}
-	err = ask.AwaitAnswer(ctx, one, m, limit, func(wire.Machine) bool { return arrived }, fetch)
+	err = planeops.AwaitAnswer(ctx, one, m, limit, func(wire.Machine) bool { return arrived }, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
 		err = f.WithHint("the request stays open; to read the log later, run fleet logs %s --uploaded", name)
 	}
@@ -218,11 +218,11 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 	}
 	log, err := plane.Log(ctx, one.ID)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
-		if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+		if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 			return fanout.Outcome{}, err
 		}
 		if m.Requests.Logs != nil {
-			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), ask.WhenAnswered(m))
+			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.WhenAnswered(m))
 		}
 		err = f.WithHint("fleet logs %s --request --wait", command.Quote(one.Label()))
 	}
@@ -231,7 +231,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 	}
 	one.Notef("uploaded at %s", log.UploadedAt.Shown())
 	if m.Requests.Logs != nil {
-		one.Notef("a request for a newer log is pending; %s", ask.WhenAnswered(m))
+		one.Notef("a request for a newer log is pending; %s", planeops.WhenAnswered(m))
 	}
 	if opts.linesSet {
 		return printLog(one, log, opts.lines)

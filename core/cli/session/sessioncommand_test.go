@@ -3,9 +3,9 @@ package session
 import (
 	"testing"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 func TestSessionsOmitOwnScripts(t *testing.T) {
@@ -15,9 +15,9 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 	for want, s := range map[string]wire.Session{
 		"uptime | wc":            shell("", loginShellScript, "sh", "uptime | wc"),
 		"meeting":                {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.MeetingVerb}},
-		"agentd restart":         shell("o_1", upkeep.AgentdScript, "agentd", "restart"),
+		"agentd restart":         shell("o_1", agentmaint.AgentdScript, "agentd", "restart"),
 		"agentd signers sync":    shell("o_1", install.SyncSignersOrder, "agentd", "a long list", "", "signers sync"),
-		"agentd update a.json":   shell("o_1", upkeep.RequireKnownPlugins+upkeep.PlainUpdate, "agentd", "probe-x", "a.json"),
+		"agentd update a.json":   shell("o_1", agentmaint.RequireKnownPlugins+agentmaint.PlainUpdate, "agentd", "probe-x", "a.json"),
 		"/bin/sh -c id agentd x": shell("o_1", "id", "agentd", "x"),
 		"/bin/sh -c 'rm x'":      shell("o_1", "rm x"),
 		"/bin/sh -c id agentd":   shell("", "id", "agentd"),

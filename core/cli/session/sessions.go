@@ -8,17 +8,17 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/screen"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 type sessionsOptions struct {
@@ -99,7 +99,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	}
 	defer agent.Close()
 	if opts.watch {
-		err := agent.WatchSessions(ctx, screen.WatchInterval, agent.NoteConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
+		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.NoteConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
 		return fanout.Outcome{Printed: true}, err
 	}
 	list, err := agent.Sessions(ctx)
@@ -130,7 +130,7 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many boo
 	if command.IsTerminal(c.Stdout) && !opts.full {
 		return printOverview(c, done, many)
 	}
-	g := &screen.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
+	g := &termtable.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 6, 7}
@@ -141,9 +141,9 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many boo
 			continue
 		}
 		for _, s := range list.Sessions {
-			row := screen.Words(sessionWords(s)...)
+			row := termtable.Words(sessionWords(s)...)
 			if many {
-				row = append(screen.Words(d.Label()), row...)
+				row = append(termtable.Words(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -152,7 +152,7 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many boo
 		c.Notef("no sessions")
 		return nil
 	}
-	return g.Write(screen.Of(c))
+	return g.Write(termtable.Of(c))
 }
 
 func sessionEnded(s wire.Session) bool {
@@ -227,7 +227,7 @@ func sessionCommand(s wire.Session) string {
 		case script == `echo "$0"`: // the agent's answer to a version that it has already
 			return "(nothing to install)"
 		default:
-			text = command.Quote(upkeep.WithoutOwnScript(argv)...)
+			text = command.Quote(agentmaint.WithoutOwnScript(argv)...)
 		}
 	}
 	if s.ArgvCut {

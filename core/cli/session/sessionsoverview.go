@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/ansi"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 // latestEnded is how many ended sessions a terminal shows for a machine, besides those with a name or unread output.
@@ -41,13 +41,13 @@ func printOverview(c *command.Call, done []fanout.Done, many bool) error {
 	for _, r := range rows {
 		cells := overviewCells(r.session)
 		if many {
-			cells = append(screen.Words(r.machine), cells...)
+			cells = append(termtable.Words(r.machine), cells...)
 		}
 		table.Add(cells...)
 	}
 	if len(rows) == 0 {
 		c.Notef("no sessions")
-	} else if err := table.Write(screen.Of(c)); err != nil {
+	} else if err := table.Write(termtable.Of(c)); err != nil {
 		return err
 	}
 	if hidden > 0 {
@@ -87,12 +87,12 @@ func urgency(s wire.Session) int {
 }
 
 // overviewGrid returns a table for overviewCells, after some columns of the caller.
-func overviewGrid(first ...string) *screen.Grid {
+func overviewGrid(first ...string) *termtable.Grid {
 	n := len(first)
-	return &screen.Grid{Head: append(first, "SESSION", "NAME", "STATE", "IDLE", "WORKSPACE", "PROGRAM"), Flex: []int{n + 4, n + 5}}
+	return &termtable.Grid{Head: append(first, "SESSION", "NAME", "STATE", "IDLE", "WORKSPACE", "PROGRAM"), Flex: []int{n + 4, n + 5}}
 }
 
-func overviewCells(s wire.Session) []screen.Cell {
+func overviewCells(s wire.Session) []termtable.Cell {
 	idle := "-"
 	if s.Exit != nil {
 		idle = printable.Age(max(time.Since(s.Exit.At.Time), 0))
@@ -115,14 +115,14 @@ func overviewCells(s wire.Session) []screen.Cell {
 	} else if s.By.Source == wire.SourceClaimed {
 		program = "(by " + personWords(s.By) + ") " + program
 	}
-	return []screen.Cell{{Text: s.ID}, {Text: cmp.Or(s.Name, "-")}, stateCell(s), {Text: idle}, {Text: cmp.Or(s.Workspace, "-")}, {Text: program + remarks(s)}}
+	return []termtable.Cell{{Text: s.ID}, {Text: cmp.Or(s.Name, "-")}, stateCell(s), {Text: idle}, {Text: cmp.Or(s.Workspace, "-")}, {Text: program + remarks(s)}}
 }
 
-func stateCell(s wire.Session) screen.Cell {
-	cell := screen.Cell{Text: s.State}
+func stateCell(s wire.Session) termtable.Cell {
+	cell := termtable.Cell{Text: s.State}
 	switch {
 	case s.Alert != "":
-		cell = screen.Cell{Text: "waiting", Shade: screen.Warning}
+		cell = termtable.Cell{Text: "waiting", Shade: termtable.Warning}
 	case s.Exit != nil:
 		cell.Text += " " + exitWord(s)
 	case s.Clients > 0:

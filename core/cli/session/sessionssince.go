@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/screen"
 )
 
 // runSessionsSince prints the activity records of the selected machines.
@@ -22,7 +22,7 @@ func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, sel
 	if opts.running || opts.watch {
 		return fault.Usagef("--since cannot be used with --running or --watch")
 	}
-	since, err := ask.ParseSince(opts.since, time.Now())
+	since, err := planeops.ParseSince(opts.since, time.Now())
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since
 
 // printActivities prints one table, and says if a record does not cover the whole time.
 func printActivities(c *command.Call, done []fanout.Done, since time.Time) error {
-	g := &screen.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}, Optional: []int{4}}
+	g := &termtable.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}, Optional: []int{4}}
 	shortest := ""
 	for _, d := range done {
 		list, ok := d.Document.(*wire.Activities)
@@ -81,7 +81,7 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 			if a.Order != "" {
 				text += " (order " + a.Order + ")"
 			}
-			g.Add(screen.Words(d.Label(), a.At.Local().Format(time.DateTime), personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
+			g.Add(termtable.Words(d.Label(), a.At.Local().Format(time.DateTime), personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
 		}
 	}
 	if len(g.Rows) == 0 {
@@ -91,10 +91,10 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 	if shortest != "" {
 		defer c.Notef("the record of %s reaches back only to %s", shortest, since.Local().Format(time.DateTime))
 	}
-	if g.Omits(screen.Of(c)) {
+	if g.Omits(termtable.Of(c)) {
 		defer c.Notef("-v adds the IDs, and a pipe gets the whole commands")
 	}
-	return g.Write(screen.Of(c))
+	return g.Write(termtable.Of(c))
 }
 
 // fileWords lists the files that a copy has written below its target.

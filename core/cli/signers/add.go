@@ -7,6 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/command/limitflags"
@@ -16,22 +21,17 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 type addOptions struct {
 	keyFile    string
 	keyFileSet bool
 	narrowing  limitflags.Narrowing
-	orOrder    upkeep.Options
+	orOrder    agentmaint.Options
 }
 
-func addCommand(b env.Build) *command.Command {
+func addCommand(b installenv.Build) *command.Command {
 	opts := new(addOptions)
 	return &command.Command{
 		Name:    "add",
@@ -54,16 +54,16 @@ The options command= and expiry-time= in the file of --key act as --allow and --
 --orders-only and --until alone guard only against mistakes: such a key can run any command,
 including one that gives it all rights.
 
-` + upkeep.Help,
+` + agentmaint.Help,
 		Max: -1,
 		Flags: signersFlags(
 			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").SetAnywhere(&opts.keyFileSet),
 		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *addOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	keys, err := opts.keys(c)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *factory.Call) er
 	if err != nil {
 		return err
 	}
-	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: upkeep.ChangeNumber()})
+	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: agentmaint.ChangeNumber()})
 }
 
 // signersAddition gives keys their rights on machines. An older agent must not grant more than was asked for.
@@ -122,10 +122,10 @@ func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 	}
 	_, err := a.installer.Agentd(ctx, link, input, args...)
 	if a.needsReleases() && fault.CodeOf(err) == tooold.CodeAgent {
-		return upkeep.AgentTooOld(link, "for --allow-files and --allow-release")
+		return agentmaint.AgentTooOld(link, "for --allow-files and --allow-release")
 	}
 	if a.needsLimits() && fault.CodeOf(err) == tooold.CodeAgent {
-		return upkeep.AgentTooOld(link, "for limited keys")
+		return agentmaint.AgentTooOld(link, "for limited keys")
 	}
 	if err != nil || !a.allOrdersOnly() {
 		return err
@@ -135,17 +135,17 @@ func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 		return err
 	}
 	if key := compat.NotNarrowed(a.keys, have); key != "" {
-		return upkeep.AgentTooOld(link, "to narrow a key, so "+key+" is still a full signer")
+		return agentmaint.AgentTooOld(link, "to narrow a key, so "+key+" is still a full signer")
 	}
 	return nil
 }
 
-func (a signersAddition) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	args, input := a.command()
 	words := slices.Concat([]string{string(input)}, args, []string{a.number})
-	order := upkeep.ShellOrder(upkeep.AddSignersScript, words...)
+	order := agentmaint.ShellOrder(agentmaint.AddSignersScript, words...)
 	order.Kind = wire.KindSigners
-	return order, upkeep.RequireNewAgent(agent)
+	return order, agentmaint.RequireNewAgent(agent)
 }
 
 func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

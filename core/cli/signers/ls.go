@@ -11,19 +11,19 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -49,7 +49,7 @@ type listOptions struct {
 
 var signersListSpec = fanout.Spec{Does: "list its signers", ReadsOnly: true}
 
-func listCommand(b env.Build) *command.Command {
+func listCommand(b installenv.Build) *command.Command {
 	opts := new(listOptions)
 	return &command.Command{
 		Name:    "ls",
@@ -62,7 +62,7 @@ people come from your team and the plane.`,
 		Max: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -74,7 +74,7 @@ type signersLister struct {
 	teamKeys  []teamlist.Key
 }
 
-func (opts *listOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	sel, err := signersListSpec.Parse(c.Call)
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func (opts *listOptions) run(ctx context.Context, e *env.Env, c *factory.Call) e
 	}
 	lister := signersLister{
 		reports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
-			return upkeep.ReportedSigners(ctx, c, lookup.IDs(machines))
+			return agentmaint.ReportedSigners(ctx, c, lookup.IDs(machines))
 		}),
 		people: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
 	}
@@ -207,7 +207,7 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 // printSigners prints a table with the signers of one or many machines. The document of each outcome
 // must be a signersDoc.
 func printSigners(c *command.Call, done []fanout.Done, many bool) error {
-	g := &screen.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
+	g := &termtable.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 5}
@@ -226,9 +226,9 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
 		}
 		for _, s := range doc.Signers {
-			row := screen.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
+			row := termtable.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
-				row = append(screen.Words(d.Label()), row...)
+				row = append(termtable.Words(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -236,7 +236,7 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 	if len(g.Rows) == 0 {
 		return nil
 	}
-	return g.Write(screen.Of(c))
+	return g.Write(termtable.Of(c))
 }
 
 func (d signersDoc) asOf() string {

@@ -5,38 +5,38 @@ import (
 	"context"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 type removeOptions struct {
 	fingerprints []string
-	orOrder      upkeep.Options
+	orOrder      agentmaint.Options
 }
 
-func removeCommand(b env.Build) *command.Command {
+func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
 	return &command.Command{
 		Name:    "rm",
 		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
 		Summary: "remove a signer from machines",
 		Help: "Orders that the key signed are refused from now on, including those that are already waiting.\n" +
-			"An order that runs continues: fleet order cancel --running ends it.\n\n" + upkeep.Help +
+			"An order that runs continues: fleet order cancel --running ends it.\n\n" + agentmaint.Help +
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
 		Max:   -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.Flags()...),
-		Run:   factory.Run(env.With(b, opts.run)),
+		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if len(opts.fingerprints) == 0 {
 		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
 	}
@@ -54,11 +54,11 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *factory.Call)
 	if err != nil {
 		return err
 	}
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: upkeep.ChangeNumber(), many: sel.Many()}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: agentmaint.ChangeNumber(), many: sel.Many()}
 	return opts.orOrder.Run(ctx, c, sel, removal)
 }
 
-// signersRemoval implements upkeep.Change.
+// signersRemoval implements agentmaint.Change.
 type signersRemoval struct {
 	installer    *install.Env
 	fingerprints []string
@@ -68,10 +68,10 @@ type signersRemoval struct {
 
 // AsOrder returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
 // for the orders that the key has signed. A machine that lacks the key has not failed.
-func (r signersRemoval) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	order := upkeep.ShellOrder(install.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
+func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
 	order.Kind = wire.KindSigners
-	order.Repair = upkeep.IsNewAgent(agent)
+	order.Repair = agentmaint.IsNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife
 	return order, nil
@@ -80,7 +80,7 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 // OverSSH does not report a machine that lacks a key as failed, if the key is removed from several machines.
 func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	err := r.installer.RemoveSigners(ctx, *one.Link, r.number, r.fingerprints)
-	switch missing := upkeep.MissingSigners(err); {
+	switch missing := agentmaint.MissingSigners(err); {
 	case err != nil && (missing == 0 || !r.many):
 		return fanout.Outcome{}, err
 	case missing == len(r.fingerprints):

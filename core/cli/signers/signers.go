@@ -3,15 +3,15 @@ package signers
 import (
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/fanout"
 )
 
 var signersSpec = fanout.Spec{Does: "read or change its signers", Linked: true, NeedsPlane: true}
 
 // Command returns fleet signers.
-func Command(b env.Build) *command.Command {
+func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "signers",
 		Summary: "manage the SSH keys that may sign orders for machines",

@@ -8,6 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/command/limitflags"
 	"fleet.example/fleet/core/fault"
@@ -15,12 +19,8 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -35,7 +35,7 @@ type addOptions struct {
 	sync       syncOptions
 }
 
-func addCommand(b env.Build) *command.Command {
+func addCommand(b installenv.Build) *command.Command {
 	opts := new(addOptions)
 	return &command.Command{
 		Name:    "add",
@@ -75,16 +75,16 @@ only one key with --keep-limits or --until, give its fingerprint in --key.`,
 			command.Bool(&opts.yes, "yes", "do not ask before wider rights"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		).With(opts.limitFlags().For("limits")...),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *addOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	keys, err := opts.keys(c)
 	if err != nil {
 		return err
 	}
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}

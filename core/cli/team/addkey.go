@@ -4,17 +4,17 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -24,7 +24,7 @@ type addKeyOptions struct {
 	sync   syncOptions
 }
 
-func addKeyCommand(b env.Build) *command.Command {
+func addKeyCommand(b installenv.Build) *command.Command {
 	opts := new(addKeyOptions)
 	return &command.Command{
 		Name:    "add-key",
@@ -43,16 +43,16 @@ The exit code is that of fleet team sync.`,
 			command.String(&opts.invite, "invite", "", "write an invitation for the new computer to the new private `FILE`"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		),
-		Run: factory.Run(env.With(b, opts.run)),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	key, err := readOneKey(c.Call, opts.file)
 	if err != nil {
 		return err
 	}
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}

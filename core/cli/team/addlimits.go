@@ -6,15 +6,15 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // limitFlags returns the flags that narrow the keys.
@@ -88,7 +88,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 // keysWithNewEnd applies --until to the member's keys that have an end, or to the one whose fingerprint is in --key. They
 // must all have the same end.
 func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return nil, err
 	}

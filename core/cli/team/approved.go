@@ -3,15 +3,15 @@ package team
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 // SyncApproved leaves an order with the team's lists for machines that have just been approved or admitted, because their
@@ -25,7 +25,7 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *operator.Plane, machi
 	if err != nil {
 		return err
 	}
-	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, number: upkeep.ChangeNumber()}
+	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, number: agentmaint.ChangeNumber()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
 	if all := inForce.Update(""); all.Size() > team.OrderStep {
@@ -40,7 +40,7 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *operator.Plane, machi
 	if err != nil {
 		return err
 	}
-	client, err := ordering.Open(c, reach.OverLinks(), "")
+	client, err := batchcmd.Open(c, reach.OverLinks(), "")
 	if err != nil {
 		return err
 	}

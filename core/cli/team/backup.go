@@ -3,10 +3,10 @@ package team
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type backupOptions struct {
@@ -34,7 +34,7 @@ administrator.`,
 }
 
 func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/upkeep"
 )
 
 // maxAsked limits the machines that fetchLists connects to, because the plane says which ones have other lists.
@@ -18,7 +18,7 @@ const maxAsked = 16
 
 // fetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
 // A party that does not answer causes only a note. The editor verifies each list.
-func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey string) error {
+func fetchLists(ctx context.Context, e *installenv.Env, p *operator.Plane, signKey string) error {
 	inForce, _ := p.Lists().InForce() // without lists, the directory needs its repair first
 	if inForce == nil {
 		return nil
@@ -38,7 +38,7 @@ func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey stri
 }
 
 type fetch struct {
-	env     *env.Env
+	env     *installenv.Env
 	plane   *operator.Plane
 	inForce *teamlist.InForce
 	lists   []teamlist.File // not verified
@@ -92,7 +92,7 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 	for i, link := range links {
 		ids[i] = link.Machine
 	}
-	reports, err := upkeep.ReportedSigners(ctx, f.env.Call, ids)
+	reports, err := agentmaint.ReportedSigners(ctx, f.env.Call, ids)
 	if err != nil {
 		return err
 	}

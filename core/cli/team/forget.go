@@ -6,13 +6,13 @@ import (
 	"errors"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/system/rmtree"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -54,7 +54,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.since != "" && !opts.keepMachines {
 		return fault.Usagef("--since needs --keep-machines")
 	}
-	since, err := ask.ParseSince(opts.since, time.Now())
+	since, err := planeops.ParseSince(opts.since, time.Now())
 	if err != nil {
 		return err
 	}

@@ -3,12 +3,12 @@ package team
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -63,7 +63,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 			c.Notef("This directory is in a git checkout, but no change waits for a commit or a review. That needs a team that starts with --git.")
 		}
 	}
-	if err := teamcall.OfferAllLabels(ctx, c, session, true); err != nil {
+	if err := teamautosave.OfferAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}
 	return printTeam(c, p, commitFirst(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+

@@ -3,17 +3,17 @@ package team
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
-func mergeCommand(b env.Build) *command.Command {
+func mergeCommand(b installenv.Build) *command.Command {
 	opts := new(syncOptions)
 	return &command.Command{
 		Name:    "merge",
@@ -32,12 +32,12 @@ After a merge, fleet runs fleet team sync on all machines, and has its exit code
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
-		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
+		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
 	}
 }
 
-func runMerge(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions) error {
-	p, err := teamcall.Plane(c)
+func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syncOptions) error {
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}

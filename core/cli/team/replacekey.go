@@ -8,6 +8,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
@@ -15,11 +19,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type replaceKeyOptions struct {
@@ -27,7 +27,7 @@ type replaceKeyOptions struct {
 	yes               bool
 }
 
-func replaceKeyCommand(b env.Build) *command.Command {
+func replaceKeyCommand(b installenv.Build) *command.Command {
 	opts := new(replaceKeyOptions)
 	return &command.Command{
 		Name:    "replace-key",
@@ -56,7 +56,7 @@ other waiting orders first, and cancels them. The exit code is that of fleet tea
 	}
 }
 
-func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *factory.Call) error {
+func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *factory.Call) error {
 	r, err := opts.plan(c)
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b env.Build, c *factory.
 
 // plan finds the two keys, and checks the command line against the team's list.
 func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return nil, err
 	}
@@ -154,10 +154,10 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 }
 
 // FinishReplacement returns the part of fleet login that removes the key which the invitation replaces.
-func FinishReplacement(b env.Build) people.FinishReplacement {
+func FinishReplacement(b installenv.Build) people.FinishReplacement {
 	return func(ctx context.Context, c *factory.Call, old string) error {
 		c.Factory.FetchTeam()
-		p, err := teamcall.Plane(c)
+		p, err := teamautosave.Plane(c)
 		if err != nil {
 			return err
 		}

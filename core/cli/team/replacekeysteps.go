@@ -9,17 +9,17 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -27,7 +27,7 @@ import (
 // keyReplacement has the steps of fleet team replace-key. Each signs with the key of the present login, and can be repeated.
 type keyReplacement struct {
 	team.Replacement
-	build env.Build
+	build installenv.Build
 	call  *factory.Call
 	plane *operator.Plane
 }
@@ -41,7 +41,7 @@ func (r *keyReplacement) session() team.Session {
 
 // check asks the plane and the depot for everything that could stop a later step. It names the work that will be lost.
 func (r *keyReplacement) check(ctx context.Context) error {
-	client, err := ordering.Open(r.call, reach.OverLinks(), "")
+	client, err := batchcmd.Open(r.call, reach.OverLinks(), "")
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (r *keyReplacement) check(ctx context.Context) error {
 
 // findWork returns the old key's work. Its waiting orders omit releases, which are signed again, and the team's lists, which
 // bring the new key to the machines that are away.
-func (r *keyReplacement) findWork(ctx context.Context, client *ordering.Client) (work leftWork, err error) {
+func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) (work leftWork, err error) {
 	keys := []string{r.Old}
 	err = errors.Join(work.findOrders(ctx, client, keys, nil), work.findVersions(ctx, client, keys))
 	work.waiting = slices.DeleteFunc(work.waiting, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
@@ -117,7 +117,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 		quiet.Stderr = r.call.Stderr.Through(&output)
 	}
 	quiet.Stdout = quiet.Stderr
-	e, err := env.New(r.build, factory.CallOf(&quiet))
+	e, err := installenv.New(r.build, factory.CallOf(&quiet))
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
 	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
 	if !r.plane.Team().List.IsFormer(r.Old) { // a key that was removed otherwise may be stolen, so its work is not kept
-		releasing.RecordVerdicts(ctx, c, "", r.Old)
+		releasecmd.RecordVerdicts(ctx, c, "", r.Old)
 		if _, err := removal.keepVersions(ctx, c, []string{r.Old}); err != nil {
 			return err
 		}
@@ -220,7 +220,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 }
 
 func (r *keyReplacement) cancelOrders(ctx context.Context) error {
-	client, err := ordering.Open(r.call, reach.OverLinks(), "")
+	client, err := batchcmd.Open(r.call, reach.OverLinks(), "")
 	if err != nil {
 		return err
 	}

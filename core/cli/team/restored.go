@@ -8,6 +8,11 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/releasecmd"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -16,13 +21,8 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/cmdflags"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // restoredServer is one fleet login with the invitation of a restore. The server stays closed until the
@@ -42,7 +42,7 @@ type restoredServer struct {
 }
 
 // Reopen returns the part of fleet login that needs the team.
-func Reopen(b env.Build) people.Reopen {
+func Reopen(b installenv.Build) people.Reopen {
 	return func(ctx context.Context, c *factory.Call, login *people.Login) (*wire.Whoami, error) {
 		r := &restoredServer{call: c, opts: new(syncOptions)}
 		r.opts.OrOrder.SignKey = login.KeyFile
@@ -60,14 +60,16 @@ func Reopen(b env.Build) people.Reopen {
 }
 
 // syncMachines replaces the orders with the team's list that the restore has ended. The login has succeeded whatever the machines do.
-func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
+func (r *restoredServer) syncMachines(ctx context.Context, b installenv.Build) {
 	r.opts.takeOverOnly = r.witnesses.Compared // settleOwnList has refused, or has replaced their list
 	r.opts.OrOrder.Detach = true
 	asNotes := *r.call.Call
 	asNotes.Stdout = r.call.Stderr
 	asNotes.JSON = false
 	r.call.Notef("sending the team's list of keys to the machines, over SSH or by order")
-	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *factory.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
+	sync := installenv.With(b, func(ctx context.Context, e *installenv.Env, _ *factory.Call) error {
+		return r.opts.RunOnAll(ctx, e, r.plane)
+	})
 	if err := sync(ctx, factory.CallOf(&asNotes)); err != nil && fault.Of(err).Exit != fault.NotYet {
 		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run:")
 		if names := slices.Sorted(maps.Values(r.witnesses.Compared)); len(names) > 0 {
@@ -153,7 +155,7 @@ func (r *restoredServer) usesDepot() bool {
 func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	state, claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
 	r.call.Factory.FetchTeam()
-	r.plane, err = teamcall.Plane(r.call)
+	r.plane, err = teamautosave.Plane(r.call)
 	if fault.CodeOf(err) == "no_team" {
 		return fault.Of(err).WithSteps(remedy.FromText(wire.RestoredHint)...)
 	}
@@ -224,7 +226,7 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		return err
 	}
 	if r.usesDepot() {
-		releasing.AcceptLoss(ctx, c, r.opts.OrOrder.SignKey, state.BackupAt.Time)
+		releasecmd.AcceptLoss(ctx, c, r.opts.OrOrder.SignKey, state.BackupAt.Time)
 	}
 	if err := client.EndRestore(ctx); err != nil {
 		return err

@@ -9,19 +9,19 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/releasecmd"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -42,7 +42,7 @@ type removeOptions struct {
 	left *strings.Builder
 }
 
-func removeCommand(b env.Build) *command.Command {
+func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
 	return &command.Command{
 		Name:    "rm",
@@ -84,11 +84,11 @@ team status name them until there are none.`,
 			authorizedKeysFlag(&opts.Sync),
 			keyring.Flag(&opts.Sync.OrOrder.SignKey),
 		),
-		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runRemove(ctx, e, c, opts) })),
+		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runRemove(ctx, e, c, opts) })),
 	}
 }
 
-func runRemove(ctx context.Context, e *env.Env, c *factory.Call, opts *removeOptions) (err error) {
+func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *removeOptions) (err error) {
 	if opts.since != "" && !opts.Distrust {
 		return fault.Usagef("--since needs --distrust")
 	}
@@ -96,7 +96,7 @@ func runRemove(ctx context.Context, e *env.Env, c *factory.Call, opts *removeOpt
 	if opts.keepReleases && opts.Distrust {
 		return fault.Usagef("--keep-releases and --distrust exclude each other").WithSteps(remedy.Fix("a thief can give a version any date; afterwards, publish each release again with new secrets"))
 	}
-	if opts.Since, err = ask.ParseSince(opts.since, time.Now()); err != nil {
+	if opts.Since, err = planeops.ParseSince(opts.since, time.Now()); err != nil {
 		return err
 	}
 	if opts.Fingerprint != "" {
@@ -105,7 +105,7 @@ func runRemove(ctx context.Context, e *env.Env, c *factory.Call, opts *removeOpt
 		}
 		opts.Fingerprint = strings.TrimSuffix(opts.Fingerprint, "=")
 	}
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func runRemove(ctx context.Context, e *env.Env, c *factory.Call, opts *removeOpt
 	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
 	// RemoveFromList reports the error of NextList.
 	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust {
-		releasing.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
+		releasecmd.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
 	}
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, session, agree); err != nil {
@@ -190,7 +190,7 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
 func (r *removeOptions) noteSudo(c *command.Call, p *operator.Plane) {
-	if slices.ContainsFunc(ask.KnownLinks(p), operator.Link.Sudo) {
+	if slices.ContainsFunc(planeops.KnownLinks(p), operator.Link.Sudo) {
 		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still be root there, also with fleet exec.", r.Name)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/cmdflags"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 	"fleet.example/fleet/core/workstation/view"

@@ -7,16 +7,16 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -30,7 +30,7 @@ type leftWork struct {
 // endWork cancels the waiting orders with work that these keys have written, even if another key has signed the order.
 // It returns the work that it has found, also after an error.
 func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []string) (work leftWork, err error) {
-	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
+	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return work, err
 	}
@@ -50,7 +50,7 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 }
 
 // findOrders goes by the team's records. For an order without one, it goes by the locked persons.
-func (w *leftWork) findOrders(ctx context.Context, client *ordering.Client, keys, persons []string) error {
+func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys, persons []string) error {
 	records := client.TeamRecords(client.Depot)
 	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
 		orders, err := client.Results.Orders(ctx, wire.OrderFilter{State: state})
@@ -73,7 +73,7 @@ func (w *leftWork) findOrders(ctx context.Context, client *ordering.Client, keys
 	return nil
 }
 
-func (w *leftWork) findVersions(ctx context.Context, client *ordering.Client, keys []string) error {
+func (w *leftWork) findVersions(ctx context.Context, client *batchcmd.Client, keys []string) error {
 	book, err := release.OpenIfAny(ctx, client.Batches)
 	if book == nil {
 		return err
@@ -87,7 +87,7 @@ func (w *leftWork) findVersions(ctx context.Context, client *ordering.Client, ke
 
 // cancelWaiting leaves in w.waiting only the orders that it has cancelled. It cancels no whole batch, because that would
 // leave a version undecided.
-func (w *leftWork) cancelWaiting(ctx context.Context, client *ordering.Client) error {
+func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) error {
 	orders := w.waiting
 	w.waiting = nil
 	seen := map[[2]string]bool{}
@@ -130,7 +130,7 @@ func (w leftWork) note(c *command.Call, name string) {
 	}
 }
 
-func noteOlderAgents(ctx context.Context, c *command.Call, client *ordering.Client) error {
+func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Client) error {
 	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
@@ -184,7 +184,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 
 // keepVersions returns the versions that still rely on the keys afterwards.
 func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.Authored, error) {
-	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
+	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys 
 		return nil, err
 	}
 	steps, err := book.KeepGood(ctx, keys...)
-	releasing.NoteSteps(c.Call, steps, releasing.Noting{})
+	releasecmd.NoteSteps(c.Call, steps, releasecmd.Noting{})
 	if err != nil {
 		return nil, err
 	}

@@ -4,15 +4,15 @@ import (
 	"cmp"
 	"context"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type saveOptions struct {
@@ -44,7 +44,7 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all && opts.discard {
 		return fault.Usagef("--all and --discard exclude each other")
 	}
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func learnAdmitted(ctx context.Context, c *factory.Call, p *operator.Plane) {
 		c.Notef("fleet: cannot ask for the addresses of admitted machines: %s", fault.Of(err).Msg)
 		return
 	}
-	opener := batch.NewFinder(p, client, ordering.Printer(c.Call))
+	opener := batch.NewFinder(p, client, batchcmd.Printer(c.Call))
 	for _, id := range ids {
 		if err := opener.OpenAdmitted(ctx, id); err != nil {
 			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)

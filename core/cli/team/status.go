@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/teamdir"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -119,7 +119,7 @@ func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 }
 
 func runStatus(ctx context.Context, c *factory.Call) error {
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}

@@ -7,13 +7,13 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -40,18 +40,18 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 	for _, person := range doc.People {
 		computers[person.Name] = strconv.Itoa(len(person.Readers))
 	}
-	g := &screen.Grid{Head: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, Optional: []int{3, 2, 4}}
+	g := &termtable.Grid{Head: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, Optional: []int{3, 2, 4}}
 	for _, a := range doc.Access {
 		role, count := a.Role, computers[a.Name]
 		if !a.Listed {
 			role, count = "unlisted "+a.Role, "-"
 		}
-		g.Add(screen.Words(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
+		g.Add(termtable.Words(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
 	}
-	if err := g.Write(screen.Of(c)); err != nil {
+	if err := g.Write(termtable.Of(c)); err != nil {
 		return err
 	}
-	if g.Omits(screen.Of(c)) {
+	if g.Omits(termtable.Of(c)) {
 		c.Stdout.Printf("(-v adds the fingerprints of the keys, and the other columns)\n")
 	}
 	for _, a := range doc.Access {

@@ -5,17 +5,17 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
-func syncCommand(b env.Build) *command.Command {
+func syncCommand(b installenv.Build) *command.Command {
 	opts := new(syncOptions)
 	var keep []string
 	return &command.Command{
@@ -53,7 +53,9 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
-		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runSync(ctx, e, c, opts, keep) })),
+		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+			return runSync(ctx, e, c, opts, keep)
+		})),
 	}
 }
 
@@ -62,7 +64,7 @@ func authorizedKeysFlag(opts *syncOptions) command.Flag {
 		SetAnywhere(&opts.AuthorizedKeysSet)
 }
 
-func runSync(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions, keep []string) error {
+func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syncOptions, keep []string) error {
 	for i, fingerprint := range keep {
 		if err := hostkey.CheckFingerprint(fingerprint); err != nil {
 			return fault.Usagef("--keep: %s", err)
@@ -73,7 +75,7 @@ func runSync(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions
 	if err != nil {
 		return err
 	}
-	p, err := teamcall.Plane(c)
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}

@@ -6,14 +6,14 @@ import (
 	"maps"
 	"slices"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -33,7 +33,7 @@ func (s *syncRun) reportedList(machine string) teamlist.Digest {
 
 // PrepareOrders gives each machine only the lists after its last report, if the chain is long. It leaves the steps for
 // those that are far behind. A failure is only a note, because the other machines must still get the list.
-func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jobs []batch.Job) []batch.Job {
+func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jobs []batch.Job) []batch.Job {
 	jobs = s.splitTakeOvers(jobs)
 	if s.FitsOrder() {
 		return jobs
@@ -126,7 +126,7 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 // stepJob returns orders that do nothing but bring a step. They are repairs like the order of the sync, so that they stay
 // before it. They replace the steps of an earlier sync, which would fill the queue of a machine that sleeps.
 func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.Job {
-	work := upkeep.ShellOrder(":").Work
+	work := agentmaint.ShellOrder(":").Work
 	work.InTurn = false
 	work.Repair = true
 	work.Life = wire.MaxOrderLife
@@ -135,7 +135,7 @@ func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.J
 }
 
 // submitJobs submits one batch, and does not wait for the machines.
-func submitJobs(ctx context.Context, client *ordering.Client, id string, jobs []batch.Job) error {
+func submitJobs(ctx context.Context, client *batchcmd.Client, id string, jobs []batch.Job) error {
 	for i := range jobs {
 		jobs[i].FirstOrder = id
 	}

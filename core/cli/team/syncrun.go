@@ -12,6 +12,10 @@ import (
 	"strings"
 	"sync"
 
+	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
@@ -23,13 +27,9 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -40,7 +40,7 @@ type syncOptions struct {
 	AuthorizedKeys    bool
 	AuthorizedKeysSet bool
 	Yes               bool
-	OrOrder           upkeep.Options
+	OrOrder           agentmaint.Options
 
 	// takeOverOnly has the names, by ID, of the machines that are taken over without TakeOver.
 	takeOverOnly map[string]string
@@ -70,13 +70,13 @@ func (opts *syncOptions) noteGiven(m lookup.Machine) {
 var syncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the person has already agreed to.
-func (opts *syncOptions) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
+func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *operator.Plane) error {
 	opts.agreed = true
 	return opts.Run(ctx, e, p, syncSpec.List())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
-func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane, machines *fanout.Selection) error {
+func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *operator.Plane, machines *fanout.Selection) error {
 	if err := storeOrGoOn(ctx, e.Call, p); err != nil && !opts.TakeOver {
 		return err
 	}
@@ -134,7 +134,7 @@ func (opts *syncOptions) newRun(c *factory.Call, p *operator.Plane) (*syncRun, e
 	list := p.Lists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
 	s := &syncRun{Delivery: team.Delivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
-		hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
+		hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: agentmaint.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
 		s.List.AuthorizedKeys = opts.AuthorizedKeys
 	}
@@ -161,7 +161,7 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 		if s.opts.OrOrder.OnlyFailures {
 			c.Stdout = command.NewText(io.Discard)
 		}
-		selection.Each(ctx, factory.CallOf(&c), machines, upkeep.WithLink(s.OverSSH), nil)
+		selection.Each(ctx, factory.CallOf(&c), machines, agentmaint.WithLink(s.OverSSH), nil)
 	}
 }
 
@@ -215,7 +215,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	return false, fault.New(fault.Refused, "team_list_older", "it has another list, and this computer has no list of its own for it").WithSteps(remedy.Look("for details", "team", "status"))
 }
 
-// syncRun is one run of fleet team sync, and implements all interfaces of upkeep.Change. It sends the list also to machines
+// syncRun is one run of fleet team sync, and implements all interfaces of agentmaint.Change. It sends the list also to machines
 // that report no difference, because the reports come from the plane.
 type syncRun struct {
 	opts      *syncOptions
@@ -240,7 +240,7 @@ func (s *syncRun) Preview(m lookup.Machine) (string, []wire.FieldChange) {
 
 func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent) error {
 	s.agents = agents
-	s.reports, _ = upkeep.ReportedSigners(ctx, s.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
+	s.reports, _ = agentmaint.ReportedSigners(ctx, s.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
 	return nil
 }
 
@@ -310,7 +310,7 @@ func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outc
 		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
 			return fanout.Outcome{}, err
 		}
-		return fanout.Outcome{}, upkeep.AgentTooOld(link, "for a team with so many lists; it has only gained the full members and lost the former keys")
+		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for a team with so many lists; it has only gained the full members and lost the former keys")
 	}
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -373,7 +373,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link)
 		return err
 	}
 	remove := func(fingerprints []string) error {
-		if err := s.installer.RemoveSigners(ctx, link, s.number, fingerprints); upkeep.MissingSigners(err) == 0 {
+		if err := s.installer.RemoveSigners(ctx, link, s.number, fingerprints); agentmaint.MissingSigners(err) == 0 {
 			return err
 		}
 		return nil
@@ -383,7 +383,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link)
 		return fanout.Outcome{}, err
 	}
 	if s.opts.Exact || !whole {
-		return fanout.Outcome{}, upkeep.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; it has the other changes")
+		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; it has the other changes")
 	}
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
@@ -391,19 +391,19 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link)
 const maxWord = 64 << 10 // Linux limits one argument to 128 KiB
 
 // AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
-func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+func (s *syncRun) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := s.orderWith(s.OrderText(takesSteps(agent)))
-	order.Repair = upkeep.IsNewAgent(agent)
+	order.Repair = agentmaint.IsNewAgent(agent)
 	return order, nil
 }
 
-func (s *syncRun) orderWith(text []byte) upkeep.Order {
+func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 	var pieces []string
 	for piece := range slices.Chunk(text, maxWord) {
 		pieces = append(pieces, string(piece))
 	}
 	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.List.Former)
-	order := upkeep.ShellOrder(install.SyncSignersOrder, args...)
+	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife

@@ -1,12 +1,12 @@
 package team
 
 import (
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
 )
 
 // Command returns fleet team.
-func Command(b env.Build) *command.Command {
+func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "team",
 		Summary: "share machines with your team",

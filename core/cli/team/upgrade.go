@@ -3,15 +3,15 @@ package team
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
-func upgradeCommand(b env.Build) *command.Command {
+func upgradeCommand(b installenv.Build) *command.Command {
 	opts := new(syncOptions)
 	var git bool
 	return &command.Command{
@@ -30,12 +30,14 @@ fleet then runs fleet team sync on all machines, and has its exit code.`,
 			gitFlag(&git),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
-		Run: factory.Run(env.With(b, func(ctx context.Context, e *env.Env, c *factory.Call) error { return runUpgrade(ctx, e, c, opts, git) })),
+		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+			return runUpgrade(ctx, e, c, opts, git)
+		})),
 	}
 }
 
-func runUpgrade(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOptions, git bool) error {
-	p, err := teamcall.Plane(c)
+func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syncOptions, git bool) error {
+	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
@@ -47,7 +49,7 @@ func runUpgrade(ctx context.Context, e *env.Env, c *factory.Call, opts *syncOpti
 	if err := team.Upgrade(ctx, session, agree); err != nil {
 		return err
 	}
-	if err := teamcall.OfferAllLabels(ctx, c, session, !opts.Yes); err != nil {
+	if err := teamautosave.OfferAllLabels(ctx, c, session, !opts.Yes); err != nil {
 		return err
 	}
 	syncErr := opts.RunOnAll(ctx, e, p)

@@ -3,19 +3,19 @@ package trust
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // trustLinks confirms the host keys of the links whose routes have no pin. It replaces no pin. It takes one host at a time,
 // because a person may have to answer.
-func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *env.Env, c *factory
 }
 
 // trustLink also reports whether the team lacks the route.
-func trustLink(ctx context.Context, e *env.Env, l operator.Link, by ssh.Confirmation) (isNew bool, _ error) {
+func trustLink(ctx context.Context, e *installenv.Env, l operator.Link, by ssh.Confirmation) (isNew bool, _ error) {
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
 	if err != nil {
 		return false, err

@@ -3,24 +3,24 @@ package trust
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 )
 
-func listCommand(b env.Build) *command.Command {
+func listCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list the pinned host keys",
 		// A released version accepts the hidden flags and ignores them, so they must not become errors.
-		Flags: command.ListFlags().With(new(env.Destination).Flags().Hidden()...),
-		Run:   factory.Run(env.With(b, runList)),
+		Flags: command.ListFlags().With(new(installenv.Destination).Flags().Hidden()...),
+		Run:   factory.Run(installenv.With(b, runList)),
 	}
 }
 
-func runList(_ context.Context, e *env.Env, c *factory.Call) error {
+func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	pins, err := e.Pins.List()
 	if err != nil {
 		return err

@@ -6,20 +6,20 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/team"
 )
 
 type removeOptions struct {
 	host        string
-	destination env.Destination
+	destination installenv.Destination
 }
 
-func removeCommand(b env.Build) *command.Command {
+func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
 	return &command.Command{
 		Name:    "rm",
@@ -34,12 +34,12 @@ another key, fleet removes only yours, and the team's counts from then on.`,
 		Positional: []*string{&opts.host},
 		// A released version accepts the hidden flags and ignores them, so they must not become errors.
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
-		Run:   factory.Run(env.With(b, opts.run)),
+		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
 // run removes a pin. The argument is an SSH destination, or a host as listed by `fleet trust ls`.
-func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := opts.destination.Check(c.Call); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *factory.Call)
 }
 
 // removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
-func removePin(ctx context.Context, e *env.Env, place hostkey.Server) error {
+func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) error {
 	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
 	own, ownErr := e.Pins.OwnPins(place)
 	shared, sharedErr := e.Pins.TeamPins(place)

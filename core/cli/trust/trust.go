@@ -4,24 +4,24 @@ import (
 	"context"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/factory"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 type trustOptions struct {
 	host        string
 	all         bool
-	destination env.Destination
+	destination installenv.Destination
 }
 
 // Command returns fleet trust.
-func Command(b env.Build) *command.Command {
+func Command(b installenv.Build) *command.Command {
 	opts := new(trustOptions)
 	return &command.Command{
 		Name:    "trust",
@@ -52,11 +52,11 @@ In a team, the new pin also replaces the team's pin of this host.`,
 		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
 			command.Bool(&opts.all, "all", "instead of HOST, confirm the keys of all your links that have no pin")),
 		Verbs: []*command.Command{listCommand(b), removeCommand(b)},
-		Run:   factory.Run(env.With(b, opts.run)),
+		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
-func (opts *trustOptions) run(ctx context.Context, e *env.Env, c *factory.Call) error {
+func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	host := strings.TrimSpace(opts.host)
 	switch {
 	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.Ssh.Args()) > 0):
@@ -87,7 +87,7 @@ type trustDoc struct {
 }
 
 // placeOf returns the lookup key for a destination's pinned host key.
-func placeOf(ctx context.Context, e *env.Env, h factory.HostArgument) (hostkey.Server, error) {
+func placeOf(ctx context.Context, e *installenv.Env, h factory.HostArgument) (hostkey.Server, error) {
 	chain, err := e.Resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return hostkey.Server{}, err
@@ -96,10 +96,10 @@ func placeOf(ctx context.Context, e *env.Env, h factory.HostArgument) (hostkey.S
 	return places[len(places)-1], nil
 }
 
-func trustHost(ctx context.Context, e *env.Env, h factory.HostArgument, by ssh.Confirmation) error {
+func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, by ssh.Confirmation) error {
 	connector := e.Connector()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		connector.Ask = env.AskHostKey(e.Call.Call)
+		connector.Ask = installenv.AskHostKey(e.Call.Call)
 	}
 	// Ignore any existing pin for the target, because the person is about to confirm its current key. Jump hosts
 	// must still match their pins.
@@ -142,7 +142,7 @@ func trustHost(ctx context.Context, e *env.Env, h factory.HostArgument, by ssh.C
 	return trusted(e, peer, "pinned")
 }
 
-func trusted(e *env.Env, peer *ssh.Peer, what string) error {
+func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 	if err := e.Call.Factory.NoteForTeam(pinChange(peer.Place)); err != nil {
 		return err
 	}

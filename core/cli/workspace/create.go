@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/reach"
 )
 
 type createOptions struct {

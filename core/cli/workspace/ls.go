@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/factory"
-	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -85,7 +85,7 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 
 // printWorkspaces prints a table with the workspaces of one or many machines.
 func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
-	g := &screen.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
+	g := &termtable.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 5, 7}
@@ -94,7 +94,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
 			row := workspaceCells(w)
 			if many {
-				row = append(screen.Words(d.Label()), row...)
+				row = append(termtable.Words(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -104,7 +104,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		c.Notef("no workspaces")
 		return nil
 	}
-	return g.Write(screen.Of(c))
+	return g.Write(termtable.Of(c))
 }
 
 // noteAllKept describes removed workspaces on standard error, so that the table has only workspaces that can be used.
@@ -127,7 +127,7 @@ func sizeCell(u *wire.WorkspaceUsage) string {
 	return view.DiskSize(u.SizeBytes)
 }
 
-func workspaceCells(w wire.Workspace) []screen.Cell {
+func workspaceCells(w wire.Workspace) []termtable.Cell {
 	used := "-"
 	if u := w.Usage; u != nil {
 		used = printable.Age(time.Duration(u.IdleS) * time.Second)
@@ -140,5 +140,5 @@ func workspaceCells(w wire.Workspace) []screen.Cell {
 	if len(w.Repos) > 1 {
 		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
 	}
-	return screen.Words(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
+	return termtable.Words(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
 }

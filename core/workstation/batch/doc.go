@@ -19,5 +19,5 @@
 // adopt.go what a colleague's key may have repeated.
 //
 // The package must not know a command line, and opens no SSH connection itself. It takes values, returns values, and reports
-// through a Printer. Package ordering makes a Client for a command, and package follow waits for the results.
+// through a Printer. Package batchcmd makes a Client for a command, and package follow waits for the results.
 package batch

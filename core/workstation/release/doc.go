@@ -11,7 +11,7 @@
 // This package connects them, and has no rule of its own. It checks the planner's orders, and returns a Plan that accounts for
 // each machine. A dry run ends there. Applying the plan signs, stores and submits (send.go, newversion.go, syncrun.go).
 //
-// The package must not know command lines. Package releasing connects it to them.
+// The package must not know command lines. Package releasecmd connects it to them.
 //
 // # Invariants (R53)
 //

@@ -1,0 +1,139 @@
+package agentmaint
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// Change is a change of the agent. SSH and an order are the two ways to make it on a machine.
+//
+// A machine gets an order only if SSH has not changed it, or if the order does no harm when it repeats the change.
+// A lost connection could break that, so OverSSH must then return an error other than fault.Unreachable.
+type Change interface {
+	// OverSSH changes a machine that has a link.
+	OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error)
+	// AsOrder returns the order for a machine with this agent.
+	AsOrder(agent wire.MachineAgent) (Order, error)
+}
+
+// Planned is a Change that differs from machine to machine, and that a person may have to confirm.
+type Planned interface {
+	Change
+	// Plan gets the agents as the plane knows them, by machine ID. It is called before all other methods.
+	Plan(ctx context.Context, agents map[string]wire.MachineAgent) error
+	// Preview says what a dry run would do, in words and for JSON.
+	Preview(m lookup.Machine) (string, []wire.FieldChange)
+	// Confirm is called before the first machine is changed.
+	Confirm(ctx context.Context, machines []lookup.Machine) error
+}
+
+// Starter is a Change with a part that is not on a machine. It needs Options.On.
+type Starter interface {
+	// BeforeMachines is called after Planned.Confirm, also if no machine is selected.
+	BeforeMachines(ctx context.Context) error
+}
+
+// Preparer is a Change whose orders depend on more than the agent.
+type Preparer interface {
+	// PrepareOrders returns the jobs that replace those with the results of AsOrder. It can leave other orders first.
+	PrepareOrders(ctx context.Context, client *batchcmd.Client, jobs []batch.Job) []batch.Job
+}
+
+// Finisher is a Change that has more to do after fleet has followed its orders.
+type Finisher interface {
+	Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error
+}
+
+// Parse checks the flags, and returns the machines that the command line selects.
+func (o *Options) Parse(c *command.Call, spec fanout.Spec) (*fanout.Selection, error) {
+	if err := o.Check(c); err != nil {
+		return nil, err
+	}
+	return spec.Parse(c)
+}
+
+// Run makes a change on the selected machines, and prints the results.
+func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
+	sel.CanaryShare = o.canary
+	if o.On {
+		r := &orOrder{opts: o, call: c, sel: sel, change: change}
+		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
+	}
+	find := fanout.Linked
+	switch {
+	case o.Find != nil:
+		find = o.Find
+	case sel.Spec.Destructive:
+		find = fanout.LinkedExactly
+	}
+	machines, err := sel.Machines(ctx, c, find)
+	if err != nil {
+		return err
+	}
+	if o.ordersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
+		r := &orOrder{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
+		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
+	}
+	planned, isPlanned := change.(Planned)
+	if !isPlanned {
+		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
+	}
+	planErr := planFromPlane(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
+	if !sel.DryRun {
+		if err := planned.Confirm(ctx, machines); err != nil {
+			return err
+		}
+		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
+	}
+	if planErr != nil {
+		c.Notef("cannot tell the versions: %s", fault.Of(planErr).Msg)
+	}
+	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
+		words, changes := planned.Preview(one.Machine)
+		outcome := fanout.InWords(one, words)
+		outcome.Changes = changes
+		return outcome, nil
+	}
+	sel.Spec.Previews = true
+	return sel.Each(ctx, c, machines, WithLink(preview), nil)
+}
+
+// WithLink returns work that fails on a machine without a link, and otherwise calls do().
+func WithLink(do fanout.Do) fanout.Do {
+	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		if one.Link == nil {
+			return fanout.Outcome{}, fanout.NoDestination(one.Call, one.Machine)
+		}
+		return do(ctx, one)
+	}
+}
+
+// planFromPlane asks the plane for the agents of the machines, and passes them to the change.
+func planFromPlane(ctx context.Context, c *factory.Call, change Planned, machines []lookup.Machine) error {
+	_, client, err := c.Factory.Connect()
+	if err != nil {
+		return err
+	}
+	rows, err := client.Resolve(ctx, lookup.IDs(machines))
+	if err != nil {
+		return err
+	}
+	return change.Plan(ctx, agentsOf(rows))
+}
+
+func agentsOf(rows map[string]wire.Machine) map[string]wire.MachineAgent {
+	agents := make(map[string]wire.MachineAgent, len(rows))
+	for id, m := range rows {
+		agents[id] = m.Agent
+	}
+	return agents
+}

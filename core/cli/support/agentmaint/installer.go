@@ -1,0 +1,83 @@
+package agentmaint
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Installer runs the steps of an update, a rollback or an uninstall over SSH. The caller must close it.
+type Installer struct {
+	client     *planeclient.Client // nil in a dry run
+	env        *install.Env
+	orOrder    bool
+	showsSteps bool
+}
+
+// Steps changes one machine. "in" belongs to this call alone.
+type Steps func(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error)
+
+// NewInstaller returns an Installer for the selected machines. A dry run needs no login.
+func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {
+	in := &Installer{orOrder: o.On, showsSteps: !o.On && !sel.Many()}
+	if sel.DryRun {
+		return in, nil
+	}
+	p, client, err := e.Call.Factory.Connect()
+	if err != nil {
+		return nil, err
+	}
+	if in.env, err = e.Installer(p, client); err != nil {
+		return nil, err
+	}
+	in.client = client
+	return in, nil
+}
+
+// Do runs the steps on one machine. "done" is the word for a success, such as "updated".
+func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, change Steps) (fanout.Outcome, error) {
+	own := *in.env
+	if in.showsSteps {
+		progress := installenv.ShowProgress(one.Call.Call, &own)
+		defer progress.Done()
+	}
+	doc, err := change(ctx, &own, *one.Link)
+	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
+		// The connection worked at first, so the change may have happened. A second rollback would undo it.
+		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
+			WithHint("the machine gets no order, because SSH has reached it; fleet show %s prints its state", command.Quote(one.Label()))
+	}
+	if err != nil {
+		return fanout.Outcome{Document: doc}, err
+	}
+	if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
+		if m, err := in.client.Machine(ctx, one.ID); err == nil {
+			a.Version = m.Agent.Version
+		}
+	}
+	outcome := fanout.InWords(one, doneWords(done, doc))
+	outcome.Document = doc
+	return outcome, nil
+}
+
+// doneWords returns the result line for one machine. `done` is the text to use if the machine was changed.
+func doneWords(done string, doc *wire.Install) string {
+	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.Step) bool { return s.Name == steps.StepStayUp })
+	if n := len(own); n > 0 && own[n-1].Status == wire.StepSkipped && own[n-1].Detail != "" {
+		return own[n-1].Detail
+	}
+	if doc.Artifact != nil && doc.Artifact.Version != "" {
+		return done + " to " + artifact.Contents{Version: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String()
+	}
+	return done
+}

@@ -1,0 +1,75 @@
+package agentmaint
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// Help is the paragraph about --or-order in the help of a command.
+const Help = `With --or-order, fleet first uses SSH where it works. It then leaves one batch of orders for the
+other machines, and follows it as fleet run does. Each of the two parts has its own canaries. If
+the first part fails, fleet submits nothing. At a terminal, a machine without a link gets its order
+also without that flag, unless you give --or-order=false.`
+
+// Options holds --canary, --or-order and the flags that depend on it.
+type Options struct {
+	On       bool
+	onSet    bool // --or-order is given, with any value
+	declared bool // the command has the flags
+	canary   command.Share
+	window   orderspec.Window
+	SignKey  string
+	Batch    string // the ID of the batch; empty for a random one
+	Detach   bool   // leave the orders, and do not wait for them
+	// OnlyFailures leaves it to the caller to say which machines have succeeded or still wait.
+	OnlyFailures bool
+	// SignsOverSSH means that the command can need --sign-key without an order.
+	SignsOverSSH bool
+	// Find, if set, looks up the machines of a command without --or-order.
+	Find fanout.Find
+}
+
+// Flags returns --canary, --or-order and the flags that depend on it.
+func (o *Options) Flags() command.Flags {
+	o.declared = true
+	pacing := command.Flags{command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded")}
+	orders := command.Flags{command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach").SetAnywhere(&o.onSet)}
+	return slices.Concat(pacing.For(fanout.ManyMachines), orders.With(o.dependentFlags()...).For("orders"))
+}
+
+func (o *Options) dependentFlags() command.Flags {
+	return command.Flags{
+		batchcmd.ExpiresFlag(&o.window),
+		keyring.Flag(&o.SignKey),
+	}
+}
+
+// Check rejects conflicting flags.
+func (o *Options) Check(c *command.Call) error {
+	dependent := o.dependentFlags()
+	if o.SignsOverSSH {
+		dependent = command.Flags{batchcmd.ExpiresFlag(&o.window)}
+	}
+	if flag := c.FirstGiven(dependent); flag != "" && !o.On && !o.ordersUnlinked(c) {
+		return fault.Usagef("--%s needs --or-order", strings.TrimLeft(flag, "-"))
+	}
+	if o.canary.N < 0 {
+		return fault.Usagef("--canary must be at least 0")
+	}
+	return nil
+}
+
+// ordersUnlinked reports whether machines without a link get an order although --or-order is missing. A script keeps its error.
+func (o *Options) ordersUnlinked(c *command.Call) bool {
+	return o.declared && !o.onSet && c.Interactive()
+}
+
+// HasCanaries reports whether the command line asks for canaries.
+func (o *Options) HasCanaries() bool { return o.canary.N > 0 }

@@ -1,0 +1,58 @@
+package agentmaint
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// Order is the order for one machine.
+type Order struct {
+	orderspec.Work
+	Kind     string           // see wire.BatchAbout; the default is wire.KindUpkeep
+	Bring    batch.LocalFiles // in the place of Work.Files
+	Input    []byte           // the standard input
+	Needless string           // says why the machine needs no order, unless Work replaces one that waits
+	// RollsBack means that the machine may run an agent that signs nothing afterwards.
+	RollsBack bool
+	// Complete, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
+	Complete func(*Order) error
+}
+
+// orderLimit is the time limit of an order that changes an agent.
+const orderLimit = time.Hour
+
+// AgentdScript is the script of AgentdOrder.
+const AgentdScript = `exec "$FLEET_AGENTD" "$@"`
+
+// AgentdOrder returns an order that runs the agentd of the machine.
+func AgentdOrder(args ...string) Order {
+	return ShellOrder(AgentdScript, args...)
+}
+
+// ShellOrder returns an order that runs a script with these arguments.
+func ShellOrder(script string, args ...string) Order {
+	work := orderspec.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
+	for _, word := range append([]string{"/bin/sh", "-c", script, "agentd"}, args...) {
+		work.Argv = append(work.Argv, wire.Exact(word))
+	}
+	return Order{Work: work}
+}
+
+// IsNewAgent reports whether the agent can run a repair, and change itself in an order.
+func IsNewAgent(agent wire.MachineAgent) bool {
+	return slices.Contains(agent.Answers, wire.FeatureBatches)
+}
+
+func RequireNewAgent(agent wire.MachineAgent) error {
+	if IsNewAgent(agent) {
+		return nil
+	}
+	return fault.New(fault.Refused, tooold.CodeAgent, "SSH does not reach the machine, and its agent is too old to do this as an order").
+		WithHint("create a bundle with fleet artifact bundle, then run it on the machine; an order can download and run it, as the guide on upgrading shows")
+}

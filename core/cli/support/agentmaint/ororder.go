@@ -1,0 +1,300 @@
+package agentmaint
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/sudo"
+)
+
+// orOrder is one command that can leave orders.
+type orOrder struct {
+	opts   *Options
+	call   *factory.Call
+	sel    *fanout.Selection
+	change Change
+	// onlyUnlinked keeps a machine with a link from getting an order, also if SSH does not reach it.
+	onlyUnlinked bool
+	sshErrors    sync.Map // from a machine's ID to its error, with onlyUnlinked
+
+	client *batchcmd.Client
+	rows   map[string]wire.Machine // by ID
+	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
+	awaitsAlone map[string]bool
+	window      orderspec.Work // holds only the expiry time
+	kind        string         // the Order.Kind of the jobs
+}
+
+// run calls selected() once r.client is open.
+func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, error)) (err error) {
+	if err := r.opts.window.Apply(&r.window, time.Now()); err != nil {
+		return err
+	}
+	if r.client, err = batchcmd.Open(r.call, reach.OverLinks(), r.opts.SignKey); err != nil {
+		return err
+	}
+	defer r.client.Close()
+	machines, err := selected()
+	if err != nil {
+		return err
+	}
+	if len(machines) == 0 && r.sel.IgnoreMissing {
+		return r.sel.Each(ctx, r.call, nil, r.wouldDo, nil) // prints an empty list
+	}
+	if len(machines) == 0 && !(r.sel.Spec.AllByDefault && r.sel.All()) {
+		return fanout.ErrNoMatch()
+	}
+	if r.rows, err = r.client.Client.Resolve(ctx, lookup.IDs(machines)); err != nil {
+		return err
+	}
+	planned, isPlanned := r.change.(Planned)
+	if isPlanned {
+		if err := planned.Plan(ctx, agentsOf(r.rows)); err != nil {
+			return err
+		}
+	}
+	if err := r.findWaiting(ctx); err != nil {
+		return err
+	}
+	if r.sel.DryRun {
+		r.sel.Spec.Previews = true
+		return r.sel.Each(ctx, r.call, machines, r.wouldDo, nil)
+	}
+	if isPlanned {
+		if err := planned.Confirm(ctx, machines); err != nil {
+			return err
+		}
+	}
+	if starter, ok := r.change.(Starter); ok {
+		if err := starter.BeforeMachines(ctx); err != nil {
+			return err
+		}
+	}
+	if len(machines) == 0 {
+		return nil
+	}
+	return r.carryOut(ctx, machines)
+}
+
+func (r *orOrder) findMachine(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	m, err := r.client.FindMachine(ctx, c, word)
+	if r.sel.IgnoreMissing && fault.CodeOf(err) == "ambiguous" { // web-1 can be gone, while web-10 and web-11 exist
+		return fanout.LinkedExactly(ctx, c, word)
+	}
+	if err == nil && r.sel.Spec.Destructive && word != m.Name && word != m.ID {
+		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q; this command does not accept an abbreviated name", word)
+	}
+	return m, err
+}
+
+// findWaiting fills awaitsAlone, if a machine seems to need no order and has orders that wait.
+func (r *orOrder) findWaiting(ctx context.Context) error {
+	r.awaitsAlone = map[string]bool{}
+	for _, m := range r.rows {
+		if order, _ := r.change.AsOrder(m.Agent); order.Needless == "" || m.Orders.Waiting == 0 {
+			continue
+		}
+		return r.client.Results.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+			if _, selected := r.rows[o.Machine]; selected && o.Alone {
+				r.awaitsAlone[o.Machine] = true
+			}
+			return nil
+		})
+	}
+	return nil
+}
+
+// orderFor returns the order for a machine. A machine that has the wanted version still needs one if an earlier update
+// may be waiting, because that update would take it to another version.
+func (r *orOrder) orderFor(id string) (Order, error) {
+	m := r.rows[id]
+	order, err := r.change.AsOrder(m.Agent)
+	if err != nil && m.Presence == wire.Never {
+		return order, fault.New(fault.Refused, "never_checked", "the machine has never checked in, so fleet does not know its agent").
+			WithHint("fleet wait %s --for present", command.Quote(m.Name))
+	}
+	if order.Replaces != "" && r.awaitsAlone[id] {
+		order.Needless = ""
+	}
+	return order, err
+}
+
+func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
+	words := "would " + r.sel.Spec.Does
+	var changes []wire.FieldChange
+	if planned, ok := r.change.(Planned); ok {
+		words, changes = planned.Preview(o.Machine)
+	}
+	order, err := r.orderFor(o.ID)
+	switch {
+	case r.onlyUnlinked && o.Link != nil:
+	case err != nil && o.Link == nil, fault.CodeOf(err) == artifact.CodePluginKept, fault.CodeOf(err) == artifact.CodeRefused:
+		return fanout.Outcome{}, err
+	case err != nil:
+		words += ", only if SSH works"
+	case order.Needless != "":
+	case o.Link != nil:
+		words += ", over SSH or else as an order"
+	default:
+		words += ", as an order"
+	}
+	outcome := fanout.InWords(o, words)
+	outcome.Changes = changes
+	return outcome, nil
+}
+
+// carryOut uses SSH first, and then leaves one batch of orders for the other machines. One report covers both parts.
+func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error {
+	slices.SortStableFunc(machines, func(a, b lookup.Machine) int { return nameset.Compare(a.Name, b.Name) })
+	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
+	if r.opts.OnlyFailures {
+		report = follow.NewFailureReport(r.call.Call, machines)
+	}
+	reaching := fanout.WithSelected(ctx, machines) // one question covers all hosts
+	if !r.onlyUnlinked {
+		reaching = sudo.Quietly(reaching) // an order needs no password
+	}
+	unreached := r.sel.WhereReached(reaching, report, r.presentFirst(machines), r.overSSH)
+	report.Flush()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	failedOverSSH := report.Counts().Failed
+	jobs := r.jobsFor(report, machines, unreached)
+	report.Flush()
+	id := ""
+	var ordered []batch.Member
+	if len(jobs) > 0 {
+		if preparer, ok := r.change.(Preparer); ok {
+			jobs = preparer.PrepareOrders(ctx, r.client, jobs)
+		}
+		id = cmp.Or(r.opts.Batch, wire.NewOrderID())
+		ordered = r.submitJobs(ctx, id, jobs, failedOverSSH)
+	}
+	if ctx.Err() != nil {
+		return batch.Interrupted("batch", id)
+	}
+	err := r.followOrders(ctx, report, id, ordered)
+	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
+		finishErr := finisher.Finish(ctx, r.client.Batches, ordered) // also after a failure, for the orders that have succeeded
+		err = cmp.Or(err, finishErr)
+	}
+	return err
+}
+
+func (r *orOrder) followOrders(ctx context.Context, report *fanout.Report, id string, ordered []batch.Member) error {
+	if r.opts.Detach {
+		watch := follow.Watch{Report: report, Plane: r.client.Results, Batch: id, Incidental: true}
+		return watch.Detach(ordered)
+	}
+	return r.client.Follow(ctx, report, id, ordered, false)
+}
+
+func (r *orOrder) overSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	outcome, err := r.change.OverSSH(ctx, one)
+	if err != nil && r.onlyUnlinked {
+		r.sshErrors.Store(one.ID, err)
+	}
+	return outcome, err
+}
+
+// presentFirst returns the indexes of the machines. It keeps those that are away from holding the places of the canaries
+// while SSH times out.
+func (r *orOrder) presentFirst(machines []lookup.Machine) []int {
+	var present, away []int
+	for i, m := range machines {
+		if r.rows[m.ID].Presence == wire.Present {
+			present = append(present, i)
+		} else {
+			away = append(away, i)
+		}
+	}
+	return append(present, away...)
+}
+
+// jobsFor returns one job for each different order of the unreached machines. It reports those that get no order.
+func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unreached []int) (jobs []batch.Job) {
+	slices.Sort(unreached)
+	for _, index := range unreached {
+		m := machines[index]
+		if err, failed := r.sshErrors.Load(m.ID); failed {
+			report.Add(index, fanout.Result{Err: err.(error)})
+			continue
+		}
+		order, err := r.orderFor(m.ID)
+		err = cmp.Or(m.LeftOut, err)
+		if err == nil && order.Needless == "" && order.Complete != nil {
+			err = order.Complete(&order)
+		}
+		if err == nil && order.RollsBack {
+			err = r.client.Plane.Machines().ForgetKey(m.ID)
+		}
+		if err != nil || order.Needless != "" {
+			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})
+			continue
+		}
+		r.kind = order.Kind
+		work := order.Work
+		work.Files = order.Bring.Names()
+		if work.Life == 0 || r.opts.window.ExpiresSet {
+			work.Life = r.window.Life
+			work.Until = r.window.Until
+		}
+		i := slices.IndexFunc(jobs, func(j batch.Job) bool {
+			return reflect.DeepEqual(j.Work, work) && reflect.DeepEqual(j.Files, order.Bring)
+		})
+		if i < 0 {
+			i = len(jobs)
+			jobs = append(jobs, batch.Job{Work: work, Files: order.Bring, RollsBack: order.RollsBack, Values: batch.Values{Input: order.Input}})
+		}
+		m.Link = nil // SSH has just failed, so nothing waits for it again
+		jobs[i].Machines = append(jobs[i].Machines, m)
+	}
+	return jobs
+}
+
+// submitJobs returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
+// count for --max-failed.
+func (r *orOrder) submitJobs(ctx context.Context, id string, jobs []batch.Job, failed int) []batch.Member {
+	pacing := wire.Pacing{Canary: r.sel.Canary}
+	if r.sel.ParallelGiven {
+		pacing.Parallel = r.sel.Parallel
+	}
+	if r.sel.MaxFailed > 0 {
+		pacing.MaxFailed = r.sel.MaxFailed - failed
+	}
+	for i := range jobs {
+		jobs[i].FirstOrder = id
+	}
+	about := &wire.BatchAbout{Kind: cmp.Or(r.kind, wire.KindUpkeep)} // the selector would also name the machines that SSH has reached
+	members, err := r.client.Submit(ctx, batch.Request{Batch: id, About: about, Pacing: pacing, Needs: "--or-order", Jobs: jobs})
+	if err == nil || ctx.Err() != nil {
+		return members
+	}
+	if !r.call.WantsJSON() {
+		follow.NoteFailure(r.call.Call, "fleet", err)
+	}
+	for _, job := range jobs {
+		for _, m := range job.Machines {
+			members = append(members, batch.Member{Machine: m, Err: err, Named: true})
+		}
+	}
+	return members
+}

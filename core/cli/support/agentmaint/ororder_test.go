@@ -1,0 +1,36 @@
+package agentmaint
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
+	r := orOrder{change: needsBatches{}, sel: fanout.Spec{Does: "restart"}.List(), rows: map[string]wire.Machine{"old": {}}}
+	outcome, err := r.wouldDo(t.Context(), &fanout.One{Machine: lookup.Machine{ID: "old", Link: &operator.Link{}}})
+	if want := "would restart, only if SSH works"; err != nil || outcome.Words != want {
+		t.Errorf("with a link: got %q and %v, want %q", outcome.Words, err, want)
+	}
+	if _, err := r.wouldDo(t.Context(), &fanout.One{Machine: lookup.Machine{ID: "old"}}); err == nil {
+		t.Error("without a link: want an error")
+	}
+}
+
+func TestMachineThatHasNotJoinedIsNotCalledTooOld(t *testing.T) {
+	r := orOrder{change: needsBatches{}, rows: map[string]wire.Machine{"new": {Presence: wire.Never}}}
+	if _, err := r.orderFor("new"); err == nil || !strings.Contains(err.Error(), "never checked in") {
+		t.Errorf("got %v, want an error that says that the machine has never checked in", err)
+	}
+}
+
+// needsBatches is a change for which the first agents cannot run an order.
+type needsBatches struct{ Change }
+
+func (needsBatches) AsOrder(agent wire.MachineAgent) (Order, error) {
+	return AgentdOrder("restart"), RequireNewAgent(agent)
+}

@@ -1,0 +1,71 @@
+package agentmaint
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/install"
+)
+
+// PlainUpdate is the script of an update.
+const PlainUpdate = `exec "$FLEET_AGENTD" update "$@"`
+
+// WatchedUpdate is the script of an update whose new version must stay up for $1. An agent without --stay-up installs the
+// new version, which then watches itself.
+const WatchedUpdate = `period=$1; shift
+watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
+watches || "$FLEET_AGENTD" update "$@" || exit
+watches || exit 0
+exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
+
+// RequireKnownPlugins precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
+// vendor's plugin that is not one of the words in $1.
+const RequireKnownPlugins = `known=$1; shift
+for file in "${FLEET_AGENTD%/*}"/fleet-probe-* "${FLEET_AGENTD%/*}"/fleet-service-*; do
+  [ -f "$file" ] && [ ! -L "$file" ] || continue
+  name=${file##*/fleet-}
+  case " $known " in *" $name "*) continue ;; esac
+  echo "the machine would lose the plugin $name; install it on your computer, or update with --remove-plugin $name" >&2
+  exit 9
+done
+`
+
+// AddSignersScript runs agentd with the keys in $1 as its input. The keys are an argument, so that fleet order retry has them.
+// A usage error comes from an agent that a rollback has brought back, and that does not know the flag --number.
+const AddSignersScript = `keys=$1; shift
+printf %s "$keys" | "$FLEET_AGENTD" "$@"
+code=$?
+[ $code = 2 ] || exit $code
+echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
+
+// WithoutOwnScript replaces a script that is exactly one of fleet's by the call of agentd that it makes. It returns any
+// other command unchanged, so that nobody can hide one. The arguments can be cut short.
+func WithoutOwnScript(argv []string) []string {
+	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
+		return argv
+	}
+	call := func(verbs string, args []string) []string { return append(strings.Fields("agentd "+verbs), args...) }
+	args := argv[4:]
+	switch argv[2] {
+	case AgentdScript:
+		return call("", args)
+	case AddSignersScript: // the keys are the input, and a reader needs them most
+		return call("", slices.Concat(args[1:], args[:1]))
+	case install.RemoveSignersOrder:
+		return call("signers rm", args[1:])
+	case PlainUpdate:
+		return call("update", args)
+	case WatchedUpdate:
+		return call("update --stay-up", args)
+	case RequireKnownPlugins + PlainUpdate:
+		return call("update", args[1:])
+	case RequireKnownPlugins + WatchedUpdate:
+		return call("update --stay-up", args[1:])
+	case install.SyncSignersOrder: // the pieces of the list end with an empty word, and the arguments of agentd follow
+		if i := slices.Index(args, ""); i >= 0 && i+1 < len(args) {
+			return call(args[i+1], nil)
+		}
+		return call("", []string{"with a long input, such as the keys of a team"})
+	}
+	return argv
+}

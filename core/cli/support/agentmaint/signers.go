@@ -1,0 +1,46 @@
+package agentmaint
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// ChangeNumber returns the flag that tells agentd where a change of the signers stands among all changes (R37).
+func ChangeNumber() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
+
+// AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
+func AgentTooOld(link operator.Link, what string) error {
+	return tooold.Agent(link.Name, what).WithHint("fleet update %s", link.Machine)
+}
+
+// ReportedSigners returns what the machines last told the plane about their signers, by ID.
+func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[string]wire.MachineSigners, error) {
+	_, client, err := c.Factory.Connect()
+	if err != nil {
+		return nil, err
+	}
+	reports, err := client.Signers(ctx, ids)
+	if code := fault.CodeOf(err); code == wire.CodeBadRequest || code == wire.CodeNotFound {
+		return nil, tooold.Plane("to tell the signers of a machine").
+			WithHint("update planed, or link the machine with fleet host link")
+	}
+	return reports, err
+}
+
+// MissingSigners returns how many of the keys of install.Env.RemoveSigners the machine has lacked. It has still lost the
+// others. Any other error says nothing about the keys, so the result is 0.
+func MissingSigners(err error) int {
+	if missing := new(install.NotSignersError); errors.As(err, &missing) {
+		return len(missing.Fingerprints)
+	}
+	return 0
+}

@@ -1,0 +1,328 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// Streams selects what this process forwards to a session. The session's output is always received.
+type Streams struct {
+	Session  *string // the ID of the session, for messages
+	Input    bool    // pass standard input to the session
+	Pty      bool    // the session has a terminal
+	HadPTY   bool    // the session has or had a terminal, so its output may change terminal modes
+	Signals  bool    // pass the first interrupt to the command
+	SSHAgent bool    // the person gave -A, which the command for returning to the session repeats
+	HangUp   bool    // the session ends with this process, so there is no way to return to it
+	// Complete says that even a terminal must get all output.
+	Complete bool
+	// FromOldest says that the output begins with the oldest byte that the machine still has, so a missing start is no error.
+	FromOldest bool
+	// Persist keeps reconnecting for a person at a terminal, even if the session has no terminal.
+	Persist   bool
+	Name      string // the session's name, if the person can return with it
+	DetachKey DetachKey
+	// Client describes the streams of the process for which the mux runs the command.
+	Client quick.Streams
+}
+
+func (s Streams) isTyped(c *command.Call) bool {
+	return command.IsTerminal(c.Stdin) || s.Client&quick.StdinTerminal != 0
+}
+
+// isWatched reports whether all output of the session goes straight to a person's terminal.
+func (s Streams) isWatched(one *fanout.One) bool {
+	if !s.Pty && !s.Persist && (!s.isTyped(one.Call.Call) || one.NoInput()) { // such as a CI job, whose log has a terminal
+		return false
+	}
+	stderr := s.Pty || s.HadPTY || command.IsTerminal(one.Err) || s.Client&quick.StderrTerminal != 0
+	return !s.HangUp && command.IsTerminal(one.Out) && stderr
+}
+
+// forwards reports whether the command gets a signal. A terminal that is not in raw mode turns the default detach key into
+// SIGQUIT.
+func (s Streams) forwards(c *command.Call, sig os.Signal) bool {
+	isDetachKey := sig == syscall.SIGQUIT && s.isTyped(c) && !s.HangUp && s.DetachKey.key() != ansi.NoKey
+	return s.Signals && !isDetachKey
+}
+
+// Transfer starts or joins a session, and carries data between the session and the local streams until the session or
+// the context ends.
+type Transfer func(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error)
+
+// Run prepares the local streams, terminal and signals, calls transfer(), and converts the session's result to an exit
+// code. On an interrupt, it either forwards the signal, or disconnects and leaves the command running.
+func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer Transfer) error {
+	c := agent.One.Call
+	ctx, disconnect := context.WithCancelCause(context.WithoutCancel(parent))
+	defer disconnect(nil)
+	forwarded, stopSignals := catchSignals(c.Call, streams, disconnect)
+	defer stopSignals()
+	if err := parent.Err(); err != nil {
+		return err // the interrupt came before the command was started
+	}
+
+	local := localStreams(agent, streams)
+	local.Signals = forwarded
+	shown := &display{w: local.Stdout}
+	if local.Terminal && (streams.Pty || streams.HadPTY) {
+		local.Stdout = shown
+	}
+	missed := &gaps{agent: agent, streams: streams, display: shown}
+	local.Lost = missed.lost
+	local.Contiguous = !local.Watched
+	if local.Watched && !streams.Complete {
+		local.Skipped = missed.skip
+	}
+	status := NewStatusLine(c.Call, agent.Target.Name())
+	local.Connected = func(bool) { status.connected(nil) }
+	restoreTerminal := func() {}
+	switch {
+	case !command.IsTerminal(c.Stdin):
+	case streams.Pty:
+		// A pipe may lead to the terminal, as tee does, and the terminal would then answer old queries.
+		local.Terminal = local.Terminal || (streams.FromOldest && !isFile(agent.One.Out))
+		var err error
+		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, status, disconnect); err != nil {
+			return err
+		}
+		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
+			c.Stderr.Printf("fleet: %s: %s\r\n", agent.Target.Name(), text)
+		}
+	case streams.Input:
+		input := &terminalInput{terminal: c.Stdin, leave: disconnect}
+		local.Stdin = input
+		local.Connected = func(bool) { status.connected(&input.question) }
+	}
+	if c.Interactive() && !c.WantsJSON() && (streams.Pty || streams.Persist) {
+		local.Patience = agentclient.Forever
+		local.Notice = status.Status
+		clearStatus := local.Connected
+		local.Connected = func(is bool) {
+			clearStatus(is)
+			if is {
+				shown.resume()
+			}
+		}
+		agent.Attend(status)
+	}
+	// Catch SIGPIPE, so that writing to a closed pipe returns an error instead of killing this process. fleet
+	// still has to terminate the command and restore the terminal.
+	broken := make(chan os.Signal, 1)
+	signal.Notify(broken, syscall.SIGPIPE)
+	defer signal.Stop(broken)
+
+	exit, err := awaitTransfer(ctx, transfer, local)
+	status.setQuestion(false, "")
+	restoreTerminal() // leave raw mode first, or the messages below would be misaligned
+	// Reset the terminal modes only after a failure, because commands such as tput change them on purpose.
+	if err != nil || exit.Gone || exit.Code != 0 {
+		shown.reset()
+	}
+	missed.summarize()
+	if err != nil {
+		return explainFailure(agent, streams, err, context.Cause(ctx))
+	}
+	if err := missed.check(exit); err != nil && !local.Watched {
+		return err
+	}
+	return explainExit(agent, exit)
+}
+
+func isFile(w io.Writer) bool {
+	file, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	st, err := file.Stat()
+	return err == nil && st.Mode().IsRegular()
+}
+
+// Follow prints a session's output from its start until the session ends. An interrupt only disconnects.
+func Follow(ctx context.Context, agent *reach.Agent, session string) error {
+	transfer := func(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+		exit, _, err := agent.Attach(ctx, session, 0, local)
+		return exit, err
+	}
+	return Run(ctx, agent, Streams{Session: &session, Complete: true, FromOldest: true}, transfer)
+}
+
+// localStreams returns the command's streams as the local end of a session.
+func localStreams(agent *reach.Agent, streams Streams) agentclient.Attachment {
+	one := agent.One
+	local := agentclient.Attachment{
+		Machine:        command.Quote(agent.Target.Name()),
+		Stdout:         one.Out,
+		Stderr:         one.Err,
+		Terminal:       command.IsTerminal(one.Stdout),
+		StderrTerminal: command.IsTerminal(one.Stderr),
+		Notice:         agent.NoteConnection,
+		Watched:        streams.isWatched(one),
+	}
+	if streams.Input {
+		local.Stdin = one.Stdin
+	}
+	return local
+}
+
+// explainFailure returns the command's result after a transfer has failed with err. "cause" says why this process
+// disconnected, and is nil if it did not.
+func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error {
+	machine := agent.Target.Name()
+	switch {
+	case OutputClosed(err):
+		agent.One.Notef("fleet: %s: the output pipe was closed; the session goes on", machine)
+		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
+	case errors.Is(cause, errTerminal):
+		return cause
+	case streams.HangUp && (cause != nil || errors.Is(err, agentclient.ErrInterrupted)):
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted")
+	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
+	case errors.Is(cause, agentclient.ErrDetached):
+		agent.One.Notef("\nfleet: %s\nto return: %s", cause, returnCommand(machine, streams))
+		return nil
+	case cause != nil:
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").
+			WithHint("to return to the session, run: %s", returnCommand(machine, streams))
+	}
+	if f := fault.Of(err); f.Code == agentclient.CodeInputLost {
+		return f.WithHint("the session goes on; to see its output, run: fleet attach %s %s", command.Quote(machine), *streams.Session)
+	}
+	return err
+}
+
+// explainExit returns the command's result after the session has ended.
+func explainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
+	if exit.Gone {
+		return fault.New(fault.Failure, "session_gone", "the process that ran the session is gone; the exit code is not known")
+	}
+	if exit.Error != "" {
+		noteExitError(agent, exit)
+	}
+	if exit.Code != 0 {
+		return &command.Exit{Status: exit.Code}
+	}
+	return nil
+}
+
+// noteExitError reports the machine's reason for an exit code, such as a program that it cannot start.
+func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
+	one := agent.One
+	machine := agent.Target.Name()
+	const noShell = "fleet starts the command without a shell; to use one:"
+	withShell := ""
+	if exit.Code == noProgram && len(one.Rest) == 1 && strings.ContainsAny(one.Rest[0], " \t\n|&;<>()$`*?~") {
+		withShell = "fleet exec " + command.Quote(machine) + " -- sh -c " + command.Quote(one.Rest[0])
+	}
+	if one.Cause != nil && exit.Code != 0 {
+		one.Cause.Message = exit.Error
+		if withShell != "" {
+			one.Cause.Hint = noShell + "\n" + withShell
+		}
+		return
+	}
+	one.Notef("fleet: %s: %s", machine, exit.Error)
+	if withShell != "" {
+		one.Notef("hint: %s\n      %s", noShell, withShell)
+	} else if exit.Code == noProgram {
+		suggestProfile(one.Call.Call, exit.Error)
+	}
+}
+
+// returnCommand returns the command line for reattaching to a session.
+func returnCommand(machine string, streams Streams) string {
+	start := "fleet attach "
+	if streams.SSHAgent {
+		start += "-A "
+	}
+	return start + command.Quote(machine) + " " + command.Quote(cmp.Or(streams.Name, *streams.Session))
+}
+
+// noProgram is the shell's exit code for "command not found".
+const noProgram = 127
+
+// lastWrite is how long fleet waits for a pending write to finish after disconnecting from the session.
+const lastWrite = 2 * time.Second
+
+// awaitTransfer calls transfer() and returns its result. Once the context ends, it waits at most lastWrite,
+// because transfer() may be stuck writing to a full pipe. The abandoned goroutine ends when the process exits
+// shortly afterwards.
+func awaitTransfer(ctx context.Context, transfer Transfer, local agentclient.Attachment) (*frame.ExitStatus, error) {
+	ended := make(chan struct{})
+	var got *frame.ExitStatus
+	var failed error
+	go func() {
+		defer close(ended)
+		got, failed = transfer(ctx, local)
+	}()
+	select {
+	case <-ended:
+		return got, failed
+	case <-ctx.Done():
+	}
+	t := time.NewTimer(lastWrite)
+	defer t.Stop()
+	select {
+	case <-ended:
+		return got, failed
+	case <-t.C:
+		return nil, ctx.Err()
+	}
+}
+
+// catchSignals handles interrupts as interrupt.Rule says, until stop() is called. The channel carries the name of a
+// signal for the remote command. Without streams.Signals, every interrupt disconnects.
+func catchSignals(c *command.Call, streams Streams, disconnect context.CancelCauseFunc) (forwarded <-chan string, stop func()) {
+	caught := make(chan os.Signal, 4)
+	names := make(chan string, 1) // the rule forwards one signal at most
+	done := make(chan struct{})
+	stopCatching := c.Signals(caught, interrupt.Signals()...)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		var rule interrupt.Rule
+		for {
+			select {
+			case <-done:
+				return
+			case sig := <-caught:
+				action := rule.Next(sig)
+				if action == interrupt.Forward && streams.forwards(c, sig) {
+					names <- strings.TrimPrefix(unix.SignalName(sig.(syscall.Signal)), "SIG")
+				} else if action != interrupt.Ignore {
+					disconnect(context.Canceled)
+				}
+			}
+		}
+	})
+	return names, func() {
+		stopCatching()
+		close(done)
+		wg.Wait()
+	}
+}
+
+// OutputClosed reports whether the reader of fleet's output has closed the pipe, as head does.
+func OutputClosed(err error) bool {
+	return errors.Is(err, agentclient.ErrOutput) && errors.Is(err, syscall.EPIPE)
+}

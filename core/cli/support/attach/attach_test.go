@@ -1,0 +1,69 @@
+package attach
+
+import (
+	"context"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// named is a Target that has only a name.
+type named struct{ reach.Target }
+
+func (named) Name() string { return "web-1" }
+
+func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
+	for word, want := range map[string]string{
+		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet starts the command without a shell; to use one:\n      fleet exec web-1 -- sh -c 'ls | wc -l'\n",
+		"lss":        "fleet: web-1: no such program\n",
+	} {
+		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
+				var exit frame.ExitStatus
+				exit.Code, exit.Error = 127, "no such program"
+				return &exit, nil
+			})
+		})}}}
+		var errOut strings.Builder
+		exit := app.Main([]string{"fleet", "exec", "web-1", "--", word}, command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
+		if exit != 127 || errOut.String() != want {
+			t.Errorf("%s: exit %d, %q", word, exit, errOut.String())
+		}
+	}
+}
+
+// timeout(1) sends its signal to the process and then to its process group, so fleet gets the
+// signal twice.
+func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got chan<- os.Signal
+		c := &command.Call{Signals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
+		ctx, cancel := context.WithCancelCause(t.Context())
+		passed, stop := catchSignals(c, Streams{Signals: true}, cancel)
+		defer stop()
+		got <- syscall.SIGTERM
+		got <- syscall.SIGTERM
+		synctest.Wait()
+		if name := <-passed; name != "TERM" || ctx.Err() != nil {
+			t.Errorf("%s, %v", name, ctx.Err())
+		}
+		time.Sleep(interrupt.RepeatWindow)
+		got <- syscall.SIGTERM
+		synctest.Wait()
+		if ctx.Err() == nil {
+			t.Error("the second interrupt does not disconnect")
+		}
+	})
+}

@@ -1,0 +1,105 @@
+package attach
+
+import (
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"fleet.example/fleet/core/cli/support/meet"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// display copies a session's output to the terminal, and records which modes the output changes. fleet can then reset
+// them if the person leaves a full-screen program.
+type display struct {
+	w io.Writer
+
+	mu     sync.Mutex
+	output ansi.Tracker
+}
+
+func (d *display) Write(p []byte) (int, error) {
+	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.output.Scan(p[:n])
+	return n, err
+}
+
+// resume repeats the start of an escape sequence that the status line has cut off.
+func (d *display) resume() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if start := d.output.Incomplete(); len(start) > 0 {
+		d.w.Write(start)
+	}
+}
+
+// reset restores the terminal's default modes. It writes nothing if no mode is changed.
+func (d *display) reset() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var out []byte
+	if d.output.InSequence() {
+		out = append(out, ansi.Cancel)
+	}
+	out = append(out, d.output.Modes.Reset()...)
+	d.output = ansi.Tracker{}
+	if len(out) > 0 {
+		d.w.Write(out)
+	}
+}
+
+// gaps reports the output that this client does not get.
+type gaps struct {
+	agent   *reach.Agent
+	streams Streams
+	display *display
+
+	missing atomic.Int64 // deleted bytes that make the command fail
+	skipped atomic.Int64
+}
+
+// lost implements agentclient.Attachment.Lost.
+func (g *gaps) lost(from, to int64) {
+	g.agent.One.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
+	if from > 0 || !g.streams.FromOldest {
+		g.missing.Add(to - from)
+	}
+}
+
+// skip implements agentclient.Attachment.Skipped. The note goes to the main screen, where it stays in the scrollback.
+func (g *gaps) skip(from, to int64) {
+	g.skipped.Add(to - from)
+	g.display.reset()
+	g.agent.One.Stderr.Printf("\r\n%s\r\n", g.skipNote(to-from))
+}
+
+// summarize repeats the notes at the end, because they have scrolled away.
+func (g *gaps) summarize() {
+	if size := g.skipped.Load(); size > 0 {
+		g.agent.One.Notef("\n%s", g.skipNote(size))
+	}
+}
+
+// skipNote names a file and not a pager, for which the program would have to wait.
+func (g *gaps) skipNote(size int64) string {
+	machine := command.Quote(g.agent.Target.Name())
+	if meet.IsMeeting(g.agent.Target) {
+		machine = "--via-depot " + machine
+	}
+	return fmt.Sprintf("fleet: skipped %d bytes; to save all that is kept (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log", size, machine, *g.streams.Session)
+}
+
+// check returns an error if a pipe or a file has not got all output.
+func (g *gaps) check(exit *frame.ExitStatus) error {
+	if missing := g.missing.Load(); missing > 0 && !exit.Gone {
+		return fault.New(fault.Failure, "output_missing", "the output lacks %d bytes; the command has exited with %d", missing, exit.Code)
+	}
+	return nil
+}

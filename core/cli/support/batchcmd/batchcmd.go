@@ -1,0 +1,132 @@
+// Package batchcmd connects a command line to package batch. It is the only place that makes a batch.Client from a
+// command.Call, and it has the flags that the commands with orders share.
+//
+// The package must not decide anything about orders.
+package batchcmd
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/sudo"
+)
+
+// Batches names the field of Client that works without a command line.
+type Batches = batch.Client
+
+// Client is a batch.Client that can also follow its batches on the command's output. The caller must close it.
+type Client struct {
+	*Batches
+	Call *factory.Call
+	via  reach.Reach
+	key  *keyring.Key
+}
+
+// Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
+func Open(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
+	client, err := OpenForMeetings(c, via, signKey)
+	if err != nil {
+		return nil, err
+	}
+	client.Depot = c.Factory.ChosenDepot()
+	return client, nil
+}
+
+// OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
+func OpenForMeetings(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
+	c.Factory.FetchTeam()
+	finder, err := OpenFinder(c)
+	if err != nil {
+		return nil, err
+	}
+	key := factory.SigningKey(c, finder.Plane, signKey)
+	batches := &batch.Client{Finder: finder, Key: key, Dirs: c.Factory.Dirs, DepotClient: c.Factory.DepotClient, Agents: linkedAgents{c, via}}
+	batches.WarnsOfKey = c.Factory.Identity.HasToken() || finder.Plane.Login().HasLimitedKey()
+	return &Client{Batches: batches, Call: c, via: via, key: key}, nil
+}
+
+// OpenFinder returns a Finder for the selected plane.
+func OpenFinder(c *factory.Call) (*batch.Finder, error) {
+	p, client, err := c.Factory.Connect()
+	if err != nil {
+		return nil, err
+	}
+	finder := batch.NewFinder(p, client, Printer(c.Call))
+	if !c.Factory.Identity.HasToken() {
+		finder.KnownPerson = p.Login().Person()
+	}
+	return finder, nil
+}
+
+// OpenTeamRecords returns the records of the plane's team, or nil unless it has a chain and a depot. The caller must close
+// them.
+func OpenTeamRecords(c *factory.Call, finder *batch.Finder) *batch.TeamRecords {
+	if !finder.Plane.Team().Mode().HasChain() {
+		return nil
+	}
+	return finder.TeamRecords(c.Factory.ChosenDepot())
+}
+
+// Close closes the connections to a bucket and the ssh-agent.
+func (o *Client) Close() {
+	o.key.Close()
+	o.Depot.Close()
+}
+
+// FindMachine is batch.Finder.FindMachine as a fanout.Find.
+func (o *Client) FindMachine(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	m, err := o.Finder.FindMachine(ctx, word)
+	if err == nil {
+		fanout.NoteFullName(c.Call, word, m)
+	}
+	return m, err
+}
+
+// Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
+// and prints their output.
+func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string, members []batch.Member, detach bool) error {
+	watch := follow.Watch{Report: report, Plane: o.Results, Batch: name}
+	if detach {
+		return watch.Detach(members)
+	}
+	uploaded := follow.NewDepot(o.Depot, o.Finder)
+	if uploaded != nil {
+		uploaded.Expected = true
+		for _, m := range members {
+			uploaded.Skip[m.ID] = m.NoUpload
+		}
+	}
+	links := follow.NewLinks(o.via)
+	links.OnlyWay = uploaded == nil
+	if uploaded != nil {
+		links.NoUpload = uploaded.Skip
+	}
+	defer links.Close()
+	watch.Source = follow.Outputs{Plane: o.Results, Links: links, Depot: uploaded}
+	watch.SuggestDepot = uploaded == nil
+	watch.Waker = links
+	defer o.TryToFree(ctx, name)
+	return watch.Run(ctx, members)
+}
+
+// linkedAgents implements batch.Agents with the person's SSH.
+type linkedAgents struct {
+	call *factory.Call
+	via  reach.Reach
+}
+
+func (l linkedAgents) Identity(ctx context.Context, m lookup.Machine) (*wire.Identity, error) {
+	agent, err := l.via.AgentOf(sudo.Quietly(ctx), fanout.Alone(l.call, m))
+	if err != nil {
+		return nil, err
+	}
+	defer agent.Close()
+	return agent.Identity(ctx)
+}

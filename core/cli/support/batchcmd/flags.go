@@ -1,0 +1,25 @@
+package batchcmd
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// WindowFlags returns --window, --not-before and --expires.
+func WindowFlags(w *orderspec.Window) command.Flags {
+	return command.Flags{
+		command.String(&w.Daily, "window", "", "start only in these `HOURS` of the machine's day, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").SetAnywhere(&w.DailySet),
+		command.String(&w.NotBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&w.NotBeforeSet),
+		ExpiresFlag(w),
+	}
+}
+
+// ExpiresFlag returns --expires.
+func ExpiresFlag(w *orderspec.Window) command.Flag {
+	return command.String(&w.Expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d; for a release, and at most, 30d)").SetAnywhere(&w.ExpiresSet)
+}
+
+// WithEachFlag returns --with-each.
+func WithEachFlag(into *bool) command.Flag {
+	return command.Bool(into, "with-each", "give entries of --each also to machines that have not proved who they are")
+}

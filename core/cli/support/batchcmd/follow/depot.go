@@ -1,0 +1,267 @@
+package follow
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Storage is a connection to a depot. Its method is safe for concurrent use.
+type Storage interface {
+	Get(ctx context.Context, o depot.Object) ([]byte, error)
+}
+
+// Depot reads the output that machines have uploaded. It is safe for concurrent use.
+type Depot struct {
+	Storage   Storage
+	Key       *depot.Key
+	KeyAdvice string // see operator.Depot
+	Plane     Plane
+	// Address returns the address of a machine that this computer has recorded.
+	Address func(machine string) (operator.Address, error)
+	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
+	Signer func(machine, batch, order string) (machinekey.Public, error)
+	// OneTime returns the keys of a machine's admission, which had its orders before it joined. The function can be nil.
+	OneTime func(machine string) (join.Keys, error)
+	// Skip has the IDs of the machines that are known to upload nothing.
+	Skip map[string]bool
+	// Expected means that the other orders have this depot, so that their output is awaited for as long as they run.
+	Expected bool
+
+	noted sync.Once // the person was told that the depot fails
+}
+
+// NewDepot returns the reader for a depot, or nil if d is nil.
+func NewDepot(d *operator.Depot, f *batch.Finder) *Depot {
+	if d == nil {
+		return nil
+	}
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, Address: f.Plane.Machines().Address, Signer: f.Store.OrderSigner,
+		OneTime: f.Plane.Admissions().OneTimeKeys, Skip: map[string]bool{}}
+}
+
+const (
+	// uploadWithin is how long fleet waits for an object that is due: the first one of an order that has started, and
+	// the next one of an order that has ended.
+	uploadWithin = 15 * time.Second
+	// settledAfter is the time after an order's end from which fleet does not wait for an upload at all.
+	settledAfter = 2 * time.Minute
+	// pieceWithin replaces both for an archive that has begun to arrive, because its objects are large.
+	pieceWithin = 2 * time.Minute
+	// noteFailureAfter is how long fleet waits for an object before it says that the depot fails.
+	noteFailureAfter = 5 * time.Second
+	// recordEvery is how often fleet asks the plane about an order while no output arrives.
+	recordEvery = 3 * time.Second
+)
+
+// ErrNotUploaded means that the depot lacks all or the rest of a stream.
+var ErrNotUploaded = errors.New("the machine has not uploaded it so far, or it has expired or was lost in a restore")
+
+// address returns the zero value if the depot cannot have output of the machine. d may be nil.
+func (d *Depot) address(machine string) order.Address {
+	if d == nil || d.Skip[machine] {
+		return order.Address{}
+	}
+	known, _ := d.Address(machine)
+	address, _ := order.ParseAddress(known.Value)
+	return cmp.Or(address, d.oneTime(machine))
+}
+
+func (d *Depot) oneTime(machine string) order.Address {
+	if d.OneTime == nil {
+		return order.Address{}
+	}
+	keys, _ := d.OneTime(machine) // without them, the output is missing
+	return keys.Address
+}
+
+// Reaches reports whether the depot may have output of the machine. d may be nil.
+func (d *Depot) Reaches(m lookup.Machine) bool { return d.address(m.ID).Audience != "" }
+
+// download is the state of one stream that is being read.
+type download struct {
+	*Depot
+	record   wire.OrderRecord
+	asked    time.Time // when the plane was last asked for the record
+	next     depot.Object
+	early    *depot.Slot // the slot of an order for the one-time address; nil once the slot is known
+	origin   depot.Origin
+	arriving bool        // the depot has said that the machine uploads
+	failing  func(error) // if set, it is told of failed attempts once they last
+}
+
+func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*download, error) {
+	record, err := d.Plane.Order(ctx, machine, id)
+	if err != nil {
+		return nil, err
+	}
+	origin := depot.Origin{Machine: machine}
+	if d.Signer != nil {
+		origin.Key, err = d.Signer(machine, record.Batch, id)
+		if err != nil {
+			return nil, err
+		}
+	}
+	// Only the expiry time comes from the plane. With a false one, the slot is empty.
+	slot := depot.SlotOf(d.address(machine).Audience, machine, id, record.ExpiresAt.Time)
+	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}
+	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
+		begun.early = new(depot.SlotOf(oneTime.Audience, machine, id, record.ExpiresAt.Time))
+	}
+	return begun, nil
+}
+
+// get asks for the next object. The first object shows for which of a machine's two addresses the order was.
+func (d *download) get(ctx context.Context) ([]byte, error) {
+	data, err := d.Storage.Get(ctx, d.next)
+	if d.early != nil && errors.Is(err, depot.ErrMissing) {
+		other := d.next
+		other.Slot = *d.early
+		data, err = d.Storage.Get(ctx, other)
+		if err == nil {
+			d.next = other
+		}
+	}
+	if err == nil {
+		d.early = nil
+	}
+	return data, err
+}
+
+// print writes the output from an offset on, until the command ends.
+func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64) error {
+	stream, err := d.begin(ctx, one.ID, id, depot.Output)
+	if err != nil {
+		return err
+	}
+	stream.failing = func(err error) {
+		d.noted.Do(func() { one.Notef("fleet: %s; trying again", err) })
+	}
+	out := newOutputWriter(one, at)
+	for {
+		body, last, err := stream.read(ctx)
+		if errors.Is(err, ErrNotUploaded) && stream.next.Number > 0 {
+			if whole, replaced := stream.readWhole(ctx); replaced {
+				return out.write(whole)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		part, err := depot.ParsePart(body)
+		if err != nil {
+			return err
+		}
+		if err := out.write(part); err != nil || last {
+			return err
+		}
+	}
+}
+
+// readWhole returns all output if the machine has replaced its parts, as while this computer slept.
+func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bool) {
+	first := depot.Object{Slot: d.next.Slot, Stream: depot.Output}
+	data, err := d.Storage.Get(ctx, first)
+	if err != nil {
+		return whole, false
+	}
+	body, last, err := first.OpenFrom(d.origin, d.Key, data)
+	if err != nil || !last {
+		return whole, false
+	}
+	whole, err = depot.ParsePart(body)
+	return whole, err == nil
+}
+
+// Fetched returns the archive of the files that an order fetches. The reader waits for the order and for its upload.
+// The caller must close it.
+func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.ReadCloser, error) {
+	stream, err := d.begin(ctx, machine, id, depot.Fetched)
+	if err != nil {
+		return nil, err
+	}
+	return depot.Concatenate(ctx, stream.read), nil
+}
+
+// patience returns how long fleet waits for the next object once it is due.
+func (d *download) patience() time.Duration {
+	switch {
+	case d.next.Stream == depot.Fetched && d.next.Number > 0:
+		return pieceWithin
+	case !d.arriving && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter:
+		return 0
+	}
+	return uploadWithin
+}
+
+// read waits for the next object.
+func (d *download) read(ctx context.Context) (body []byte, last bool, err error) {
+	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
+	began := time.Now()
+	due := began
+	// The first object of the output comes when the order starts. Its absence shows an order without a depot, unless
+	// the order has phases: it may have cut the network before that upload, and will undo that.
+	awaitsOrder := d.Expected || d.next.Number > 0 || d.next.Stream != depot.Output
+	for {
+		data, err := d.get(ctx)
+		if err == nil {
+			body, last, err = d.next.OpenFrom(d.origin, d.Key, data)
+			d.next.Number++
+			if errors.Is(err, depot.ErrNotReader) && d.KeyAdvice != "" {
+				err = fmt.Errorf("%w: %s", err, d.KeyAdvice)
+			}
+			return body, last, err
+		}
+		missing := errors.Is(err, depot.ErrMissing)
+		awaitsOrder = awaitsOrder || !missing // the outage may have delayed the machine too
+		if errors.Is(err, depot.ErrArriving) {
+			due = time.Now()
+			d.arriving = true
+		} else if d.orderRuns(ctx) && (awaitsOrder || d.record.Phase != "") {
+			due = time.Now()
+		}
+		if !missing && d.failing != nil && ctx.Err() == nil && time.Since(began) >= noteFailureAfter {
+			d.failing(err)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil, false, ctx.Err()
+		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.patience():
+		case !missing:
+			return nil, false, err
+		case d.next.Number == 0:
+			return nil, false, fmt.Errorf("the depot does not have it: %w", ErrNotUploaded)
+		default:
+			return nil, false, fmt.Errorf("the depot does not have the rest: %w", ErrNotUploaded)
+		}
+		if err := pauses.Wait(ctx); err != nil {
+			return nil, false, err
+		}
+	}
+}
+
+// orderRuns reports whether the order is still at work, as far as the plane has said.
+func (d *download) orderRuns(ctx context.Context) bool {
+	if !wire.OrderEnded(d.record.State) && time.Since(d.asked) >= recordEvery {
+		if record, err := d.Plane.Order(ctx, d.record.Machine, d.record.ID); err == nil {
+			d.record = record
+		}
+		d.asked = time.Now()
+	}
+	return !wire.OrderEnded(d.record.State) && !d.record.Silent
+}

@@ -1,0 +1,204 @@
+package follow
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Plane is the part of batch.Results that a Follower needs.
+type Plane interface {
+	Order(ctx context.Context, machine, id string) (wire.OrderRecord, error)
+	EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error
+}
+
+const (
+	// askedSingly is the number of open orders up to which a poll asks for each one instead of listing all.
+	askedSingly = 2
+	// A poll lists all orders if there are at most listedWhole. Otherwise it does so only every wholeEvery, and asks
+	// in between for the orders that have ended.
+	listedWhole = 500
+	wholeEvery  = 10 * time.Second
+	// The pause between two polls is at least shortestPause, plus pausePerOrder for each order.
+	shortestPause = 25 * time.Millisecond
+	pausePerOrder = 200 * time.Microsecond
+	// failuresTolerated is how many polls in a row may fail in a way that a restart of the plane or its database can
+	// explain. A plane that is merely unreachable is asked without limit.
+	failuresTolerated = 8
+)
+
+// Follower keeps the records of some orders up to date. The orders belong to one batch, or have the same ID, and no
+// machine has two of them. A record that has settled does not change again. A Follower is not safe for concurrent use.
+type Follower struct {
+	call   *command.Call
+	plane  Plane
+	orders []wire.OrderRecord
+	index  map[string]int // by machine ID
+
+	active   time.Time // when something last happened; polls are frequent shortly after it
+	polled   time.Time // when the last poll ended
+	complete time.Time // when the last poll began that covered all open orders
+	latest   wire.Time // the latest end of an order, by the plane's clock
+	lost     bool      // the person was told that the plane does not answer
+	failures int
+}
+
+// New returns a Follower for records that the plane has just sent. It keeps their Argv.
+func New(c *command.Call, plane Plane, orders []wire.OrderRecord) *Follower {
+	now := time.Now()
+	f := &Follower{call: c, plane: plane, orders: orders, index: make(map[string]int, len(orders)), active: now, polled: now, complete: now}
+	for i, o := range orders {
+		f.index[o.Machine] = i
+		f.latest = o.SubmittedAt
+	}
+	return f
+}
+
+// Orders returns the latest records, in the sequence that New got.
+func (f *Follower) Orders() []wire.OrderRecord { return f.orders }
+
+// Order returns the latest record of a machine's order.
+func (f *Follower) Order(machine string) wire.OrderRecord { return f.orders[f.index[machine]] }
+
+// Until polls until enough() returns true for every order that has not ended. It calls ended(), unless that is nil, once
+// for each order that has ended.
+func (f *Follower) Until(ctx context.Context, enough func(wire.OrderRecord) bool, ended func(wire.OrderRecord)) error {
+	passed := make([]bool, len(f.orders))
+	for {
+		open := false
+		for i, o := range f.orders {
+			switch {
+			case !wire.OrderEnded(o.State):
+				open = open || !enough(o)
+			case !passed[i] && ended != nil:
+				passed[i] = true
+				ended(o)
+			}
+		}
+		if !open {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(f.untilDue()):
+		}
+		if err := f.poll(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// Await polls until all orders have ended. See Until.
+func (f *Follower) Await(ctx context.Context, ended func(wire.OrderRecord)) error {
+	return f.Until(ctx, func(wire.OrderRecord) bool { return false }, ended)
+}
+
+// pollSooner says that an order is about to change.
+func (f *Follower) pollSooner() { f.active = time.Now() }
+
+// untilDue returns the time until the next poll. The pause is a fifth of the time in which nothing has happened.
+func (f *Follower) untilDue() time.Duration {
+	shortest := shortestPause + time.Duration(len(f.orders))*pausePerOrder
+	pause := max(shortest, min(f.polled.Sub(f.active)/5, planeops.LongestPause))
+	if f.failures > 0 {
+		pause = max(pause, time.Duration(f.failures)*time.Second)
+	}
+	return time.Until(f.polled.Add(pause))
+}
+
+// poll asks the plane once. It returns an error only if asking again is useless.
+func (f *Follower) poll(ctx context.Context) error {
+	err := f.refresh(ctx)
+	f.polled = time.Now()
+	if err == nil {
+		f.lost = false
+		f.failures = 0
+		return nil
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	failure := fault.Of(err)
+	switch failure.Exit {
+	case fault.Unreachable:
+	case fault.Failure, fault.Usage: // a replica that does not know batches refuses the filter
+		f.failures++
+	default:
+		return err
+	}
+	if f.failures > failuresTolerated {
+		return err
+	}
+	if !f.lost && !f.call.WantsJSON() {
+		f.call.Notef("fleet: %s; trying again", failure.Msg)
+	}
+	f.lost = true
+	return nil
+}
+
+func (f *Follower) refresh(ctx context.Context) error {
+	began := time.Now()
+	unseen := map[string]bool{}
+	var sample wire.OrderRecord
+	for _, o := range f.orders {
+		if !o.Settled() {
+			unseen[o.Machine] = true
+			sample = o
+		}
+	}
+	if len(unseen) > askedSingly {
+		filter := f.filter(sample, began)
+		err := f.plane.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+			if unseen[o.Machine] && f.update(o) {
+				delete(unseen, o.Machine)
+			}
+			return nil
+		})
+		if err != nil || !filter.EndedSince.IsZero() {
+			return err
+		}
+	}
+	for machine := range unseen { // the list of a batch omits an order that a retry has replaced
+		o, err := f.plane.Order(ctx, machine, f.Order(machine).ID)
+		if err != nil {
+			return err
+		}
+		f.update(o)
+	}
+	f.complete = began
+	return nil
+}
+
+// filter selects the orders that were submitted together with the sample.
+func (f *Follower) filter(sample wire.OrderRecord, now time.Time) wire.OrderFilter {
+	if sample.Batch == "" {
+		return wire.OrderFilter{ID: sample.ID}
+	}
+	filter := wire.OrderFilter{Batch: sample.Batch, Submitter: sample.Submitter}
+	if len(f.orders) > listedWhole && now.Sub(f.complete) < wholeEvery {
+		filter.EndedSince = f.latest
+	}
+	return filter
+}
+
+// update stores a record, unless it is about another order of the machine.
+func (f *Follower) update(o wire.OrderRecord) (stored bool) {
+	known := &f.orders[f.index[o.Machine]]
+	if known.ID != o.ID {
+		return false
+	}
+	if known.State != o.State || known.Stop != o.Stop || known.Awaits != o.Awaits {
+		f.pollSooner()
+	}
+	if o.EndedAt != nil && o.EndedAt.After(f.latest.Time) {
+		f.latest = *o.EndedAt
+	}
+	o.Argv = known.Argv
+	*known = o
+	return true
+}

@@ -1,0 +1,239 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/sudo"
+)
+
+// Source gets the output of orders. Its methods are safe for concurrent use.
+type Source interface {
+	// Reaches reports whether it is worth calling Print for the machine.
+	Reaches(m lookup.Machine) bool
+	// Print writes the output of an order that has started to one.Out and one.Err, until the command ends.
+	Print(ctx context.Context, one *fanout.One, order string) error
+}
+
+const (
+	// connectWithin is how long fleet waits for a machine over SSH. The order does not depend on the connection.
+	connectWithin = 4 * time.Second
+	// onlyWayWithin replaces connectWithin if no depot has the output. A login over a satellite takes six seconds.
+	onlyWayWithin = 20 * time.Second
+	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
+	answerWithin = 8 * time.Second
+	// reconnectWithin is how long fleet tries to get the rest of the output after the connection is lost.
+	reconnectWithin = 15 * time.Second
+)
+
+// Links gets output from the machines that the person's SSH reaches. It can also tell their agents to pick up orders. It
+// tries each machine only until a connection fails. The caller must close it.
+type Links struct {
+	// OnlyWay means that output cannot come from a depot. It must be set before the first use.
+	OnlyWay bool
+	// NoUpload has the IDs of the machines whose output is only on themselves. It must be set before the first use.
+	NoUpload map[string]bool
+
+	via        reach.Reach
+	connecting chan struct{} // limits the connections that are being opened
+
+	mu        sync.Mutex
+	unreached map[string]bool // the last attempt has failed
+	reached   map[string]bool // any attempt has succeeded
+	// first stays open, so that a fleet-host that serves only this command keeps its connections between the requests.
+	first *reach.Agent
+}
+
+// NewLinks returns a Links that connects with via.
+func NewLinks(via reach.Reach) *Links {
+	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}, reached: map[string]bool{}}
+}
+
+// Close releases the connections. No other method may be running.
+func (l *Links) Close() {
+	if l.first != nil {
+		l.first.Close()
+	}
+}
+
+// Reaches implements Waker.
+func (l *Links) Reaches(m lookup.Machine) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return m.Link != nil && !l.unreached[m.ID]
+}
+
+func (l *Links) hasReached(machine string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.reached[machine]
+}
+
+// connect returns the machine's agent, and the function that releases it.
+func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agent, release func(), err error) {
+	select {
+	case l.connecting <- struct{}{}:
+		defer func() { <-l.connecting }()
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+	if err = l.checkWorthTrying(one); err == nil {
+		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
+	}
+	if err == nil {
+		err = awaitReady(ctx, agent, l.needsSSH(one))
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unreached[one.ID] = err != nil
+	l.reached[one.ID] = l.reached[one.ID] || err == nil
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case l.first == nil:
+		l.first = agent
+		return agent, func() {}, nil
+	}
+	return agent, agent.Close, nil
+}
+
+// refusalCountsFor is how long the depot replaces SSH after a refused login, unless another command logs in before.
+const refusalCountsFor = 24 * time.Hour
+
+// needsSSH reports whether no depot has the machine's output.
+func (l *Links) needsSSH(one *fanout.One) bool { return l.OnlyWay || l.NoUpload[one.ID] }
+
+// checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
+func (l *Links) checkWorthTrying(one *fanout.One) error {
+	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
+		return nil
+	}
+	p, err := one.Call.Factory.Plane()
+	switch {
+	case err != nil: // opening the link reports it
+	case p.Login().HasLimitedKey():
+		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key has no SSH login")
+	case one.Link.Sudo() && p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "your last login has not got through sudo").
+			WithSteps(remedy.Fix("to log in", "sessions", one.Label()))
+	case p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "SSH has refused your last login").
+			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))
+	}
+	return nil
+}
+
+// awaitReady waits until the agent is connected. It closes the agent if that fails.
+func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
+	limit := connectWithin
+	if isOnlyWay {
+		limit = onlyWayWithin
+	}
+	within, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	err := agent.Ready(within)
+	if err == nil {
+		return nil
+	}
+	agent.Close()
+	if ctx.Err() == nil && within.Err() != nil {
+		return fault.New(fault.Unreachable, "unreachable", "SSH has not connected within %v", limit)
+	}
+	return err
+}
+
+// PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
+// agent refuses the request.
+func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error) {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	session, err := agent.PickUpOrders(ctx, order)
+	return session != "", err
+}
+
+// Cancel tells the machine's agent never to start an order. An older agent refuses the request.
+func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	return agent.CancelOrder(ctx, order)
+}
+
+// Unblocked implements Waker.
+func (l *Links) Unblocked(ctx context.Context, one *fanout.One) bool {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return false
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	status, err := agent.Status(ctx)
+	return err == nil && !slices.ContainsFunc(status.Blockers, func(b wire.Blocker) bool { return b.Blocks() && wire.HoldsOrders(b.Code) })
+}
+
+// ErrNoSession means that the machine has no session for an order.
+var ErrNoSession = errors.New("the machine has no output for the order")
+
+// Session returns the session of an order.
+func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return wire.Session{}, err
+	}
+	i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.Order == order })
+	if i < 0 {
+		return wire.Session{}, ErrNoSession
+	}
+	return list.Sessions[i], nil
+}
+
+// print writes the output of an order from an offset on, and returns the offset up to which it has written.
+func (l *Links) print(ctx context.Context, one *fanout.One, order string, from int64) (at int64, err error) {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return from, err
+	}
+	defer release()
+	session, err := Session(ctx, agent, order)
+	if err != nil {
+		return from, err
+	}
+	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
+		Machine:        command.Quote(one.Label()),
+		Stdout:         one.Out,
+		Stderr:         one.Err,
+		Terminal:       command.IsTerminal(one.Stdout),
+		StderrTerminal: command.IsTerminal(one.Stderr),
+		Patience:       reconnectWithin,
+		Lost: func(from, to int64) {
+			one.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
+		},
+	})
+	if err == nil && exit.Error != "" {
+		one.Notef("fleet: %s", exit.Error)
+	}
+	return at, err
+}

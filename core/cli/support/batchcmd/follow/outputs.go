@@ -1,0 +1,83 @@
+package follow
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// DepotStep tells a person without a depot how to get one.
+var DepotStep = remedy.Look("to get output without SSH", "help", "depot")
+
+// Outputs is the Source that uses SSH where it works, and the depot otherwise. If a connection is lost, the depot
+// continues at the byte where it ended.
+type Outputs struct {
+	Plane Plane
+	Links *Links
+	Depot *Depot // nil if the person has not chosen one
+}
+
+// Reaches implements Source.
+func (o Outputs) Reaches(m lookup.Machine) bool { return o.Links.Reaches(m) || o.Depot.Reaches(m) }
+
+// Print implements Source.
+func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error {
+	if !o.Depot.Reaches(one.Machine) {
+		return o.printAcrossBoots(ctx, one, order)
+	}
+	if !o.Links.Reaches(one.Machine) {
+		return o.Depot.print(ctx, one, order, 0)
+	}
+	at, err := o.Links.print(ctx, one, order, 0)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if depotErr := o.Depot.print(ctx, one, order, at); depotErr != nil {
+		return fmt.Errorf("%w (over SSH: %v)", depotErr, err)
+	}
+	return nil
+}
+
+// outputWriter writes each byte of an order's output once, and says where some are missing.
+type outputWriter struct {
+	one     *fanout.One
+	at      int64 // the offset of the next byte to write
+	queries agentclient.QueryFilter
+}
+
+func newOutputWriter(one *fanout.One, at int64) *outputWriter { return &outputWriter{one: one, at: at} }
+
+func (w *outputWriter) write(part depot.Part) error {
+	if part.Offset > w.at {
+		w.one.Notef("fleet: %d bytes of output are missing, because the machine has not uploaded them", part.Offset-w.at)
+		w.at = part.Offset
+	}
+	end := part.Offset
+	for _, piece := range part.Pieces {
+		end += int64(len(piece.Data))
+		if end <= w.at {
+			continue
+		}
+		data := piece.Data[int64(len(piece.Data))-(end-w.at):]
+		to := w.one.Out
+		terminal := command.IsTerminal(w.one.Stdout)
+		if piece.Stderr {
+			to = w.one.Err
+			terminal = command.IsTerminal(w.one.Stderr)
+		}
+		if terminal {
+			data = w.queries.Strip(data)
+		}
+		if _, err := to.Write(data); err != nil {
+			return err
+		}
+		w.at = end
+	}
+	return nil
+}

@@ -1,0 +1,237 @@
+package follow
+
+import (
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file turns what a Watch finds into the results and notes of a fanout.Report. Standard output has nothing but the
+// output of the commands, or JSON.
+
+// NewReport returns the report for a command that leaves orders for these machines. "prefixed" starts each line of
+// output with the machine's name, and "group" prints each different output once.
+func NewReport(c *factory.Call, machines []lookup.Machine, prefixed, group bool) *fanout.Report {
+	// The output of one machine often goes to a program such as less, whose screen the status line would overwrite.
+	live := prefixed || command.IsTerminal(c.Stdout)
+	layout := fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: live}
+	if command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c.Call).Verbose {
+		layout.Redundant = routineNote
+	}
+	return fanout.NewReport(c, machines, layout)
+}
+
+// NewFailureReport is like NewReport, but prints only what belongs to failures, and each different error output once. The
+// caller says which machines have succeeded, and which still wait.
+func NewFailureReport(c *command.Call, machines []lookup.Machine) *fanout.Report {
+	quiet := *c
+	quiet.Stdout = command.NewText(io.Discard)
+	return fanout.NewReport(factory.CallOf(&quiet), machines, fanout.Layout{Prefixed: true, Group: true, Streams: true, Live: true, Successes: fanout.NoSuccesses})
+}
+
+// MachinesOf returns the machines of the members.
+func MachinesOf(members []batch.Member) []lookup.Machine {
+	machines := make([]lookup.Machine, len(members))
+	for i, m := range members {
+		machines[i] = m.Machine
+	}
+	return machines
+}
+
+// firstTime reports whether this is the first call with the key.
+func (s *watching) firstTime(key string) bool {
+	said := s.said[key]
+	s.said[key] = true
+	return !said
+}
+
+func (s *watching) notef(format string, args ...any) { s.Report.Notes().Notef(format, args...) }
+
+// noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
+func (s *watching) noteEarlier(m batch.Member) {
+	if m.Earlier && !s.json && s.firstTime("earlier "+m.ID) {
+		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), view.OrderTime(m.Order, time.Now()))
+	}
+}
+
+// explainDelay says why fleet keeps waiting, or why a version is held back, once for each reason.
+func (s *watching) explainDelay(m batch.Member) {
+	o := m.Order
+	if s.json {
+		return
+	}
+	for _, reason := range append([]string{o.Code, o.Awaits}, o.WaitsFor...) {
+		text := delayWords(reason)
+		switch {
+		case Stalled(o) && reason != wire.OrderWaitsRelease, text == "" || !s.firstTime(text):
+		case reason == wire.OrderWaitsRelease || reason == wire.AwaitsCheck || reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
+			s.notef("fleet: %s", text)
+		case reason == wire.CodeBusy || reason == wire.CodeWorkspaceBusy:
+			name := s.Report.Label(m.Machine)
+			s.notef("fleet: %s: %s", name, view.WaitStep(o, reason, name).Sentence())
+		default:
+			name := s.Report.Label(m.Machine)
+			s.notef("fleet: %s: %s; see fleet order ls --machine %s", name, text, command.Quote(name))
+		}
+	}
+}
+
+// report adds the result of a member, whose order may not have ended.
+func (s *watching) report(m *watched) {
+	m.reported = true
+	result := fanout.Result{Err: m.Err, Quiet: m.Named, OutputMissing: m.missing}
+	if o := m.Order; o.ID != "" {
+		o.Schema = wire.SchemaOrder
+		result.Document = o
+	}
+	switch {
+	case m.Err != nil:
+	case isOpen(m.Order):
+		result.Status = wire.StatusWaiting
+		result.Exit = fault.NotYet
+		result.Words = whyOpen(m.Order)
+	case batch.NotBegun(m.Order) != nil:
+		result.Err = batch.NotBegun(m.Order)
+	default:
+		result.Exit, result.Err = Exit(m.Order)
+		if m.Order.Warning != "" && !s.json {
+			s.notef("fleet: %s: %s", s.Report.Label(m.Machine), warningWords(m.Order.Warning))
+		}
+		result.Code = m.Order.Code
+		result.Cause = s.exitCause(m)
+		result.Quiet = s.single && result.Err == nil && m.Order.Code == "" // fleet has the command's exit code
+		if !s.single && !s.Report.Grouped() {
+			result.Words = "ok"
+		}
+	}
+	if f := fault.Of(result.Err); f != nil {
+		f.Exit = fault.ExecFailure
+		result.Err = f
+	}
+	s.Report.Add(m.index, result)
+}
+
+// reportRest reports the remaining members as they are, prints the summary, and returns the command's error.
+func (s *watching) reportRest() error {
+	for _, m := range s.members {
+		if !m.reported {
+			s.report(m)
+		}
+	}
+	s.noteMissingOutput()
+	if err := s.Report.Conclude(fanout.Ending{Batch: s.Batch, Text: s.printSummary}); err != nil {
+		return err
+	}
+	if status := s.exitStatus(); status != 0 {
+		return &command.Exit{Status: status}
+	}
+	return nil
+}
+
+func (s *watching) exitStatus() int {
+	if s.single {
+		only := s.Report.Results()[0]
+		overSSH := len(s.members) == 0
+		if overSSH || only.Error == nil && only.Status == "" {
+			return only.Exit
+		}
+	}
+	switch sum := s.Report.Counts(); {
+	case sum.Failed+sum.NotBegun > 0:
+		return fault.Partial
+	case sum.Waiting > 0 && !s.detached:
+		return fault.NotYet
+	}
+	return 0
+}
+
+func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
+	if s.Report.OmitsSuccesses() {
+		if len(left.Failed)+len(left.NotBegun) == 0 {
+			return nil
+		}
+		left.Waiting = nil
+	}
+	submitted := false
+	retryText := "to try again"
+	retriable := len(left.NotBegun) > 0
+	for _, m := range s.members {
+		submitted = submitted || m.Order.ID != ""
+		retriable = retriable || m.Order.ID != "" && m.Order.Failed()
+		if slices.Contains([]string{wire.OrderUndone, wire.OrderUndoFailed, wire.OrderUnverified}, m.Order.Code) {
+			retryText = "if the cause was on the machines, run the same scripts again"
+		}
+	}
+	if !submitted {
+		if len(s.members) > 0 {
+			c.Notef("no order is known to have reached the plane")
+		}
+		if !s.single && len(s.members) < len(s.Report.Results()) {
+			c.Notef("%s", left.Counts)
+		}
+		return nil
+	}
+	if s.detached && s.Incidental {
+		c.Notef("fleet does not wait for the orders; to see their results: %s", command.Quote("fleet", "order", "wait", s.Batch))
+		return nil
+	}
+	if s.detached {
+		_, err := c.Stdout.Println(s.Batch)
+		return err
+	}
+	c.Notef("batch %s: %s", s.Batch, left.Counts)
+	if !s.single {
+		left.PrintFailed(c)
+	}
+	if len(left.Waiting) > 0 {
+		c.Notef("still waiting: %s", view.Names(left.Waiting))
+		c.Notef("to follow them: fleet order wait %s", command.Quote(s.Batch))
+	}
+	if retriable && !s.single {
+		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
+	}
+	if command.IsTerminal(c.Stderr) && !s.Incidental && slices.ContainsFunc(s.members, isFailedCommand) {
+		c.Notef("%s", remedy.Accept("a member can clear the alarm for this failure", "order", "dismiss", s.Batch).Sentence())
+	}
+	return nil
+}
+
+// isFailedCommand reports whether a one-off command has failed. Its exit code may be an answer, as that of grep is.
+func isFailedCommand(m *watched) bool {
+	wasCancelled := m.Order.Code == wire.OrderStopped || m.Order.Code == wire.OrderKilled
+	return m.Order.ID != "" && m.Order.Failed() && !wasCancelled && m.Order.Release == nil && m.Order.Phase == ""
+}
+
+// NoteFailure prints why fleet failed for one of several machines.
+func NoteFailure(c *command.Call, label string, err error) {
+	f := fault.Of(err)
+	text := command.Sprintf("%s: %s\n", label, f.Msg)
+	start := "  hint: "
+	for line := range strings.Lines(f.Hint) {
+		text += start + printable.Line(strings.TrimSpace(line)) + "\n"
+		start = "        "
+	}
+	c.Stderr.Messages().Write([]byte(text))
+}
+
+// whyOpen says in parentheses why an order has not ended, so that it can follow a name in a list.
+func whyOpen(o wire.OrderRecord) string {
+	state := view.OrderState(o)
+	if reasons, found := strings.CutPrefix(state, wire.OrderWaiting+" "); found {
+		return reasons
+	}
+	return "(" + state + ")"
+}

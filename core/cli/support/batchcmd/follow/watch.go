@@ -1,0 +1,323 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
+type Waker interface {
+	Reaches(m lookup.Machine) bool
+	PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error)
+	// Unblocked reports whether the agent answers, and has no blocker that holds orders.
+	Unblocked(ctx context.Context, one *fanout.One) bool
+}
+
+// Watch follows the orders of a batch, and reports each result as it arrives.
+//
+// One goroutine makes all decisions, from the latest records. Work on a machine runs beside it as a task, at most one
+// for each machine, and is never queued: a task starts when there is room and the record still calls for it. A result
+// is printed after the machine's output.
+type Watch struct {
+	// Report has the members among its machines. All others already have their results.
+	Report *fanout.Report
+	Plane  Plane
+	Batch  string // the name of the batch in commands that the person can type
+	// Patient makes the watch wait for stalled orders too.
+	Patient bool
+	// AsBatch gives one machine the summary and the exit code of several.
+	AsBatch bool
+	// Limit, if not 0, ends the watch after this time.
+	Limit time.Duration
+	// Source and Waker can be nil. Without a Source, no output is printed.
+	Source Source
+	Waker  Waker
+	// SuggestDepot makes the note about output that stays on a machine say how to get a depot.
+	SuggestDepot bool
+	// Incidental means that the batch is not the command's result, so Detach prints a note instead of the bare ID.
+	Incidental bool
+}
+
+const (
+	pickUpsAtOnce = fanout.DefaultParallel
+	outputsAtOnce = 64
+	// giveUpAfter is how long a watch that waits only for output goes on while no machine answers. Without it, a large
+	// batch whose links lead nowhere would take minutes to end.
+	giveUpAfter = 2 * connectWithin
+	// catchUpWithin is how long a watch waits for the plane to learn that a machine is back or has lost its blocker.
+	catchUpWithin = 15 * time.Second
+)
+
+// watched is the state of one member.
+type watched struct {
+	batch.Member
+	index    int  // in the report
+	busy     bool // a task runs
+	started  bool // the agent has said that the order runs; the plane may not know it yet
+	fetched  bool // the output was printed, or fleet has given up on it
+	reported bool
+	missing  *wire.MissingOutput // why fleet has given up on the output
+	download noted               // the last note about the download
+
+	woken    bool      // the agent was told to pick up at least once
+	deaf     bool      // telling it again is useless
+	wakeFrom time.Time // it is told again only on the basis of a later poll
+	pauses   backoff.Pauses
+	// outdatedUntil is set if the agent contradicts the plane, which shows the machine as absent or blocked.
+	outdatedUntil time.Time
+}
+
+// task is the result of some work on a machine.
+type task struct {
+	member    *watched
+	pickUp    bool // otherwise the task has printed the output
+	started   bool
+	unblocked bool
+	err       error
+}
+
+// watching is the state of one call of Watch.Run.
+type watching struct {
+	*Watch
+	follower *Follower
+	members  []*watched
+	single   bool // the report has one machine
+	json     bool
+	began    time.Time
+	detached bool            // the orders were only submitted
+	said     map[string]bool // the notes that are printed only once
+
+	tasks            sync.WaitGroup
+	finished         chan task
+	pickUps, outputs int       // the tasks that run
+	failedTasks      int       // how many tasks in a row have failed
+	lastFailure      error     // of the last task
+	pickedUp         time.Time // when the last pickup ended
+	declined         time.Time // when a pickup last started nothing
+	progressed       time.Time // when a machine last answered, or an order was last seen to proceed
+}
+
+// Run follows the members until each has a result or is stalled, prints the summary, and returns the command's error.
+// The members are sorted by name.
+func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
+	s := w.begin(members)
+	within, cancel := context.WithCancel(ctx)
+	if w.Limit > 0 {
+		defer time.AfterFunc(w.Limit, cancel).Stop()
+	}
+	err := s.follow(within)
+	timedOut := within.Err() != nil
+	cancel()
+	s.tasks.Wait()
+	s.Report.Flush()
+	switch {
+	case ctx.Err() != nil && err != nil:
+		return batch.Interrupted("batch", w.Batch)
+	case err != nil && !timedOut:
+		return leftRunning(err, w.Batch)
+	}
+	return s.reportRest()
+}
+
+// leftRunning adds to an error of fleet itself that the batch goes on.
+func leftRunning(err error, name string) error {
+	f := fault.Of(err)
+	return f.AddSteps(remedy.Look("the batch goes on; to follow it", "order", "wait", name))
+}
+
+// Detach reports the members as they are, without asking the plane. Orders that have not ended are no error.
+func (w *Watch) Detach(members []batch.Member) error {
+	s := w.begin(members)
+	s.detached = true
+	return s.reportRest()
+}
+
+func (w *Watch) begin(members []batch.Member) *watching {
+	indexes := w.Report.Indexes()
+	notes := w.Report.Notes()
+	s := &watching{
+		Watch:      w,
+		single:     len(indexes) == 1 && !w.AsBatch,
+		json:       notes.WantsJSON(),
+		said:       map[string]bool{},
+		finished:   make(chan task, pickUpsAtOnce+outputsAtOnce),
+		began:      time.Now(),
+		progressed: time.Now(),
+	}
+	var orders []wire.OrderRecord
+	for _, m := range members {
+		s.members = append(s.members, &watched{Member: m, index: indexes[m.ID], pauses: backoff.Pauses{First: 50 * time.Millisecond, Limit: 10 * time.Second}})
+		if m.Err == nil {
+			orders = append(orders, m.Order)
+		}
+	}
+	s.follower = New(notes.Call, w.Plane, orders)
+	return s
+}
+
+func (s *watching) follow(ctx context.Context) error {
+	for {
+		done := s.step(ctx)
+		if err := s.Report.Broken(); err != nil || done {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case t := <-s.finished:
+			s.finishTask(t)
+			if s.follower.untilDue() > 0 {
+				continue
+			}
+		case <-time.After(s.follower.untilDue()):
+		}
+		if err := s.follower.poll(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// step starts the tasks and prints the results that the latest records call for. It reports whether the watch is over.
+func (s *watching) step(ctx context.Context) (done bool) {
+	doing := map[string]int{}
+	anyOpen := false
+	proceeds := false
+	for _, m := range s.members {
+		if m.reported {
+			continue
+		}
+		if m.Err == nil {
+			m.Order = s.follower.Order(m.ID)
+			if slices.Contains(m.Order.WaitsFor, wire.OrderWaitsPlace) {
+				m.pauses.Reset() // another machine was quicker, which says nothing about this one
+			}
+			s.noteEarlier(m.Member)
+			s.startTask(ctx, m)
+		}
+		switch {
+		case m.Err == nil && isOpen(m.Order):
+			patient := s.Patient && m.Order.Awaits == "" // a machine that has its result may be switched off for good
+			proceeds = proceeds || patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
+			s.explainDelay(m.Member)
+			s.notePhase(m)
+			s.noteDownload(m)
+			anyOpen = true
+		case !m.busy && !s.wantsOutput(m):
+			s.report(m)
+		}
+		if !m.reported {
+			doing[activity(m.Order)]++
+		}
+	}
+	s.showStatus(doing)
+	if proceeds {
+		s.progressed = time.Now()
+	}
+	// A pickup can start an order that the plane showed as stalled, so only a later poll tells.
+	uncertain := anyOpen && s.follower.complete.Before(s.pickedUp)
+	return !proceeds && !uncertain && s.pickUps+s.outputs == 0
+}
+
+func (s *watching) startTask(ctx context.Context, m *watched) {
+	switch {
+	case m.busy:
+	case s.wantsOutput(m):
+		s.startOutput(ctx, m)
+	case s.pickUps < pickUpsAtOnce && s.wantsPickUp(m):
+		s.pickUps++
+		m.busy = true
+		m.woken = true
+		one := fanout.Alone(s.Report.Notes(), m.Machine)
+		order := m.Order
+		s.tasks.Go(func() {
+			started, err := s.Waker.PickUp(ctx, one, order.ID)
+			unblocked := err == nil && !started && machineHolds(order) && s.Waker.Unblocked(ctx, one)
+			s.finished <- task{member: m, pickUp: true, started: started, unblocked: unblocked, err: err}
+		})
+	}
+}
+
+func (s *watching) wantsOutput(m *watched) bool {
+	return s.Source != nil && m.Err == nil && !m.fetched && (m.started || m.Order.StartedAt != nil)
+}
+
+func (s *watching) startOutput(ctx context.Context, m *watched) {
+	hopeless := s.failedTasks >= pickUpsAtOnce && time.Since(s.progressed) > giveUpAfter
+	if hopeless || !s.Source.Reaches(m.Machine) {
+		m.fetched = true
+		s.giveUpOutput(m, s.lastFailure)
+		return
+	}
+	if s.outputs == outputsAtOnce {
+		return
+	}
+	s.outputs++
+	m.busy = true
+	one, flush := s.Report.One(m.index)
+	one.Stdout = s.Report.Notes().Stdout // tells the source whether the output ends on a terminal
+	order := m.Order.ID
+	s.tasks.Go(func() {
+		err := s.Source.Print(ctx, one, order)
+		s.finished <- task{member: m, err: errors.Join(err, flush())}
+	})
+}
+
+// wantsPickUp reports whether the order could start if its agent asked now.
+func (s *watching) wantsPickUp(m *watched) bool {
+	o := m.Order
+	if s.Waker == nil || o.State != wire.OrderWaiting || m.started || m.deaf {
+		return false
+	}
+	// When one place is free, the plane shows every order as free to start. A pickup that starts nothing says that the
+	// place is taken.
+	if known := s.follower.complete; known.Before(m.wakeFrom) || known.Before(s.declined) {
+		return false
+	}
+	free := !slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
+	// The plane may not have heard yet that a machine is back or has lost its blocker. Few machines are worth one try.
+	worthTrying := !m.woken && len(s.members) <= pickUpsAtOnce && machineHolds(o)
+	return (free || worthTrying) && s.Waker.Reaches(m.Machine)
+}
+
+func (s *watching) finishTask(t task) {
+	m := t.member
+	m.busy = false
+	now := time.Now()
+	s.failedTasks++
+	s.lastFailure = t.err
+	if t.err == nil {
+		s.failedTasks = 0
+		s.progressed = now
+		s.follower.pollSooner()
+	}
+	if t.pickUp {
+		s.pickUps--
+		s.pickedUp = now
+		m.started = t.started
+		m.deaf = t.err != nil
+		m.wakeFrom = now.Add(m.pauses.Next())
+		if t.err == nil && !t.started {
+			s.declined = now
+		}
+		if t.unblocked {
+			m.outdatedUntil = now.Add(catchUpWithin)
+		}
+		return
+	}
+	s.outputs--
+	m.fetched = true
+	if t.err != nil && s.Report.Broken() == nil {
+		s.giveUpOutput(m, t.err)
+	}
+}

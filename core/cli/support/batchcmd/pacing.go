@@ -1,0 +1,74 @@
+package batchcmd
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// Pacing holds the flags for wire.Pacing.
+type Pacing struct {
+	canary, parallel command.Share
+	maxFailed        int
+	// parallelTyped excludes the configuration, whose key "parallel" limits connections and must not pace a batch.
+	parallelTyped  bool
+	MaxFailedGiven bool
+}
+
+// Flags returns --canary, --parallel and --max-failed.
+func (o *Pacing) Flags() command.Flags {
+	return command.Flags{
+		command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded"),
+		command.NumberOrPercent(&o.parallel, "parallel", 0, "run on at most `N` machines at once, or on N% (default: all; with --max-failed or phases, one more after each success)").SetOnCommandLine(&o.parallelTyped),
+		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven),
+	}
+}
+
+// Check returns an error for a value that is out of range.
+func (o *Pacing) Check() error {
+	if o.canary.N < 0 || o.maxFailed < 0 || o.parallelTyped && o.parallel.N < 1 {
+		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
+	}
+	return nil
+}
+
+// Paces reports whether the flags set any limit.
+func (o *Pacing) Paces() bool { return o.Value(1, false) != wire.Pacing{} }
+
+// Value returns the pacing for a batch of this size. A change with phases stops at its first failure by default.
+func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
+	pacing := wire.Pacing{Canary: o.canary.Of(machines), MaxFailed: o.maxFailed}
+	if phased && !o.MaxFailedGiven {
+		pacing.MaxFailed = 1
+	}
+	if o.parallelTyped {
+		pacing.Parallel = o.parallel.Of(machines)
+	}
+	return pacing
+}
+
+// KeepPercentages makes a request for an existing batch use that batch's numbers in place of percentages. A repeated
+// command may select more or fewer machines, and the plane refuses another pacing.
+func (o *Pacing) KeepPercentages(ctx context.Context, client *Client, request *batch.Request) error {
+	if !o.canary.Percent && !o.parallel.Percent {
+		return nil
+	}
+	person, err := client.Person(ctx)
+	if err != nil {
+		return err
+	}
+	existing, err := client.Client.Batch(ctx, person, request.Batch)
+	if err != nil && fault.Of(err).Exit != fault.NotFound {
+		return err
+	}
+	if o.canary.Percent && existing.Pacing.Canary > 0 {
+		request.Pacing.Canary = existing.Pacing.Canary
+	}
+	if o.parallel.Percent && existing.Pacing.Parallel > 0 {
+		request.Pacing.Parallel = existing.Pacing.Parallel
+	}
+	return nil
+}

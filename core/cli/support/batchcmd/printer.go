@@ -1,0 +1,29 @@
+package batchcmd
+
+import (
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// Printer returns the batch.Printer that writes to the command's standard error.
+func Printer(c *command.Call) batch.Printer { return printer{c} }
+
+type printer struct{ call *command.Call }
+
+func (p printer) Notef(format string, args ...any) { p.call.Notef(format, args...) }
+
+func (p printer) Verbosef(format string, args ...any) { cmdflags.Verbosef(p.call, format, args...) }
+
+func (p printer) NameFailures(failed []batch.Member) bool {
+	if p.call.WantsJSON() {
+		return false
+	}
+	causes := fanout.CausesOn(p.call)
+	for _, m := range failed {
+		causes.Add(fanout.FailureOf(m.Machine, m.Err))
+	}
+	causes.Flush()
+	return true
+}

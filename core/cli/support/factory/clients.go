@@ -1,0 +1,141 @@
+package factory
+
+import (
+	"context"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// clients has the connections of one command.
+type clients struct {
+	mu     sync.Mutex
+	planes map[planeAt]*planeclient.Client // there is a second one only if the command moves the plane
+	depots map[server]*depot.Client
+
+	dialing     sync.WaitGroup     // see dialPlane
+	stopDialing context.CancelFunc // nil unless dialPlane was called
+}
+
+// server is a URL with the roots or the pin that verify it.
+type server struct{ url, trust string }
+
+type planeAt struct {
+	server
+	automation bool // the hints of errors differ for an automation token
+}
+
+// Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
+// else the login session. A job logs in first.
+func (f *Factory) Connect() (*operator.Plane, *planeclient.Client, error) {
+	p, err := f.Plane()
+	if err != nil {
+		return nil, nil, err
+	}
+	anonymous, err := f.planeClient(p)
+	if err != nil {
+		return nil, nil, err
+	}
+	token, err := f.token(p, anonymous)
+	if err != nil {
+		return nil, nil, err
+	}
+	client := anonymous.As(token)
+	if !f.Identity.HasToken() { // a token may belong to somebody else than the login key
+		client.SignWith(f.changeSigner(p))
+	}
+	return p, client, nil
+}
+
+// planeClient returns the command's client, without a token.
+func (f *Factory) planeClient(p *operator.Plane) (*planeclient.Client, error) {
+	return f.client(planeAt{server{p.URL(), p.RootsPEM()}, f.Identity.HasToken()})
+}
+
+// AnonymousClient returns a client without a token, for a login or a plane that is not stored yet. The caller does not close it.
+func (f *Factory) AnonymousClient(url, rootsPEM string) (*planeclient.Client, error) {
+	return f.client(planeAt{server: server{url, rootsPEM}})
+}
+
+func (f *Factory) client(at planeAt) (*planeclient.Client, error) {
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	if client := f.clients.planes[at]; client != nil {
+		return client, nil
+	}
+	client, err := planeclient.New(planeclient.Options{
+		URL:        at.url,
+		RootsPEM:   at.trust,
+		Automation: at.automation,
+		TokenEnds:  f.noteTokenEnd,
+		Context:    f.call.Context(),
+	})
+	if err == nil {
+		f.clients.planes[at] = client
+	}
+	return client, err
+}
+
+// dialPlane opens a connection to the plane in the background, with a request that needs no login. The command's first request
+// then finds that connection, or reports the failure.
+func (f *Factory) dialPlane(p *operator.Plane) {
+	client, err := f.planeClient(p)
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(f.call.Context())
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	f.clients.stopDialing = cancel
+	f.clients.dialing.Go(func() { client.Version(ctx) })
+}
+
+func (f *Factory) noteTokenEnd(t wire.Token) {
+	f.notedTokenEnd.Do(func() {
+		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
+		f.call.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+	})
+}
+
+// changeSigner signs changes of rights with the login key, when the plane asks for that.
+func (f *Factory) changeSigner(p *operator.Plane) planeclient.Sign {
+	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
+		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
+			f.call.Notef("touch your security key to sign this change")
+		}
+		return keyring.SignChange(f.call.Call, p, nonce, change, touch)
+	}
+}
+
+// DepotClient returns the command's client for a built-in depot. Closing the result has no effect.
+func (f *Factory) DepotClient(place depot.Location) *depot.Client {
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	at := server{place.URL, place.Pin}
+	if f.clients.depots[at] == nil {
+		f.clients.depots[at] = depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
+	}
+	return f.clients.depots[at].Borrow()
+}
+
+// Close closes the command's connections.
+func (f *Factory) Close() {
+	f.clients.mu.Lock()
+	defer f.clients.mu.Unlock()
+	if f.clients.stopDialing != nil {
+		f.clients.stopDialing()
+		f.clients.dialing.Wait()
+	}
+	for _, client := range f.clients.planes {
+		client.Close()
+	}
+	for _, client := range f.clients.depots {
+		client.Close()
+	}
+}

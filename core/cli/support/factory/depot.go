@@ -1,0 +1,100 @@
+package factory
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
+// team's directory yet counts first.
+func (f *Factory) DepotPlace() (*depot.Location, error) {
+	p, err := f.optionalPlane()
+	if err == nil && p.Team() != nil && !p.Changes().Has(operator.DepotChange) {
+		if s := p.Team().Settings; s != nil && s.Depot != nil {
+			return new(s.Depot.Place()), nil
+		}
+	}
+	return f.Dirs.Depot()
+}
+
+// ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
+func (f *Factory) ChosenDepot() (d *operator.Depot) {
+	place, err := f.DepotPlace()
+	if err == nil && place != nil {
+		d, err = f.DepotAt(*place)
+	}
+	if err != nil {
+		f.call.Notef("fleet: cannot use the depot: %s", err)
+	}
+	return d
+}
+
+// DepotUsage returns how full the chosen depot is. It returns nil for a bucket, and if the depot does not say.
+func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
+	place, err := f.DepotPlace()
+	if err != nil || place == nil || place.Bucket != "" {
+		return nil
+	}
+	usage, err := f.DepotUsageAt(ctx, *place)
+	if err != nil {
+		cmdflags.Verbosef(f.call.Call, "cannot tell how full the depot is: %v", err)
+		return nil
+	}
+	return &usage
+}
+
+// DepotUsageAt asks a built-in depot how full it is, with the shares of the team's limited keys.
+func (f *Factory) DepotUsageAt(ctx context.Context, place depot.Location) (depot.Usage, error) {
+	var team *teamdir.View
+	if p, err := f.optionalPlane(); err == nil {
+		team = p.Team()
+	}
+	return operator.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(place)}, team)
+}
+
+// DepotAt returns a depot with this computer's keys for it. The caller must close it. It does not connect yet.
+func (f *Factory) DepotAt(place depot.Location) (*operator.Depot, error) {
+	var access operator.DepotAccess
+	if place.Bucket == "" {
+		access.Client = f.DepotClient(place)
+	}
+	if p, err := f.optionalPlane(); err == nil { // a depot also works without a plane
+		access.Team = p.Team()
+		access.SignPass = func(message []byte) ([]byte, error) { return f.signPass(p, message) }
+	}
+	return operator.OpenDepot(f.Dirs, place, access)
+}
+
+// signPass signs the request for a pass. A token without a key lacks a right, and has not mistyped the command.
+func (f *Factory) signPass(p *operator.Plane, message []byte) ([]byte, error) {
+	key := f.ownSession(p).Key
+	defer key.Close()
+	signature, err := key.Sign(message, wire.NamespacePass)
+	if cause := fault.Of(err); cause != nil && cause.Exit == fault.Usage && f.Identity.HasToken() {
+		return nil, fault.New(fault.Refused, cause.Code, "the depot serves only the team's keys, and a token is not enough: %w", err).
+			WithSteps(remedy.Fix("to give the job a key", "team", "add", "NAME", "--key", "FILE", "--view", "--invite", "FILE").AsAdmin().WithPlaceholder())
+	}
+	return signature, err
+}
+
+// MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else the one beside the bucket, or else
+// the bucket, or nil.
+func (f *Factory) MeetingDepot() (*depot.Location, error) {
+	place, err := f.DepotPlace()
+	if err != nil {
+		return nil, err
+	}
+	if place != nil && place.Bucket == "" {
+		return place, nil
+	}
+	beside, err := f.Dirs.MeetingDepot()
+	return cmp.Or(beside, place), err
+}

@@ -1,0 +1,208 @@
+package factory
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// exchangeState remembers how the command has exchanged the team's directory with the depot.
+type exchangeState struct {
+	requested  atomic.Bool // FetchTeam was called
+	linkFailed atomic.Bool
+
+	mu     sync.Mutex
+	edited *operator.Plane // whose directory the command may have changed
+	failed error           // of the last exchange
+	downAt time.Time       // when the depot has last failed to answer
+	warned bool
+}
+
+// JoinAsJob gets the directory of a job's invitation, unless the job has it. Call it before the command runs. Plane reports
+// a failure.
+func (f *Factory) JoinAsJob(ctx context.Context) {
+	job := f.Identity.Job
+	if job == nil || job.Directory == nil {
+		return
+	}
+	dir, err := f.namedTeam()
+	if err != nil {
+		return
+	}
+	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeam has read the view
+		return
+	}
+	s := f.ownSession(new(operator.Plane))
+	s.Plane = nil
+	defer s.Key.Close()
+	public, err := s.Key.PublicKey()
+	if err == nil {
+		err = keyring.NameRefused(team.FetchInvited(ctx, s, *job, dir), public, job.SSHKeys)
+	}
+	f.joinErr = err
+}
+
+// FetchTeam gets the colleagues' changes from the depot, once for each command. A failure is only a warning. A Plane that
+// was opened earlier gets only the new links.
+func (f *Factory) FetchTeam() {
+	f.exchanges.requested.Store(true)
+	p, err := f.optionalPlane()
+	if err != nil || p.Team() == nil { // the caller gets the error when it opens the plane
+		return
+	}
+	f.fetched.Do(func() {
+		if p.Team().Mode().InDepot() && !f.call.IsLight() {
+			f.dialPlane(p)
+		}
+		f.Fetch(p)
+	})
+}
+
+// downFor is how long a command does not wait again for a depot that has not answered.
+const downFor = time.Minute
+
+func (f *Factory) exchange(ctx context.Context, p *operator.Plane) error {
+	f.exchanges.mu.Lock()
+	defer f.exchanges.mu.Unlock()
+	if time.Since(f.exchanges.downAt) < downFor && !p.Changes().Has(operator.DepotChange) {
+		return f.exchanges.failed
+	}
+	f.exchanges.failed = team.Exchange(ctx, f.ownSession(p))
+	f.exchanges.downAt = time.Time{}
+	if errors.Is(f.exchanges.failed, depot.ErrUnreachable) {
+		f.exchanges.downAt = time.Now()
+	}
+	return f.exchanges.failed
+}
+
+// Fetch is like FetchTeam, but asks the depot each time, and brings p up to date.
+func (f *Factory) Fetch(p *operator.Plane) {
+	ctx := f.call.Context()
+	err := f.exchange(ctx, p)
+	f.exchanges.mu.Lock()
+	defer f.exchanges.mu.Unlock()
+	if err == nil || f.exchanges.warned || ctx.Err() != nil {
+		return
+	}
+	f.exchanges.warned = true
+	cause := fault.Of(err)
+	f.call.Notef("fleet: going on with this computer's copy of the team's directory: %s", cause.Msg)
+	if steps := cause.Steps(); len(steps) > 0 {
+		f.call.Notef("hint: %s", steps[0].Sentence())
+	}
+}
+
+// beforeEdit implements team.Session.BeforeEdit. If the plane is unreachable, it skips the check.
+func (f *Factory) beforeEdit(ctx context.Context, p *operator.Plane) error {
+	f.noteEdit(p)
+	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
+		return nil
+	}
+	_, client, err := f.Connect()
+	if err != nil {
+		return nil
+	}
+	asking, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	defer cancel()
+	if err := p.Lists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {
+		return err
+	}
+	return ctx.Err()
+}
+
+func (f *Factory) noteEdit(p *operator.Plane) {
+	f.exchanges.mu.Lock()
+	defer f.exchanges.mu.Unlock()
+	f.exchanges.edited = p
+}
+
+// Edited returns the plane whose team the command may have changed, or nil.
+func (f *Factory) Edited() *operator.Plane {
+	f.exchanges.mu.Lock()
+	defer f.exchanges.mu.Unlock()
+	return f.exchanges.edited
+}
+
+// CodeUnstored means that a change is in force on this computer, and waits for the depot.
+const CodeUnstored = "team_unstored"
+
+// Store gives the depot what this computer has written for the team. If the caller goes on after CodeUnstored, the command
+// ends with that error.
+func (f *Factory) Store(ctx context.Context, p *operator.Plane) error {
+	if team.Unstored(f.Dirs, p.Team()) == 0 {
+		return nil
+	}
+	f.noteEdit(p)
+	err := f.exchange(ctx, p)
+	switch {
+	case team.Unstored(f.Dirs, p.Team()) == 0:
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case fault.CodeOf(err) == team.CodeForked:
+		return err
+	case err == nil:
+		err = errors.New("the depot takes no change from this key")
+	}
+	return fault.New(fault.NotYet, CodeUnstored, "this computer keeps the change, but your team does not have it yet: %s", fault.Of(err).Msg).
+		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command stores it, such as", "team", "status"))
+}
+
+// StoreAgain is Store for a depot that has answered since the last attempt.
+func (f *Factory) StoreAgain(ctx context.Context, p *operator.Plane) error {
+	f.exchanges.mu.Lock()
+	f.exchanges.downAt = time.Time{}
+	f.exchanges.mu.Unlock()
+	return f.Store(ctx, p)
+}
+
+// AnnounceMove tells the depot that a team has left, because the colleagues still ask there.
+func (f *Factory) AnnounceMove(ctx context.Context, p *operator.Plane, from depot.Location) {
+	if err := team.ExchangeAt(ctx, f.ownSession(p), from); err != nil {
+		f.call.Notef("fleet: the former depot cannot tell your colleagues, so each of them must run this command too: %s", fault.Of(err).Msg)
+	}
+	f.call.Notef("fleet: each job needs a new file, from: fleet team add NAME --invite FILE")
+	if !p.Team().Mode().InDepot() {
+		f.call.Notef("fleet: without a built-in depot, share %s through git", p.Team().Dir)
+	}
+}
+
+// NoteFailedLink makes FetchAfterFailure fetch. The error of a command on several machines does not show the causes.
+func (f *Factory) NoteFailedLink() { f.exchanges.linkFailed.Store(true) }
+
+// FetchAfterFailure looks in the depot after a link has failed, because a colleague may have changed it or its host's key.
+func (f *Factory) FetchAfterFailure(failure error) {
+	cause := fault.Of(failure)
+	if cause == nil || f.exchanges.requested.Load() {
+		return
+	}
+	hostIsUnreachable := cause.Exit == fault.Unreachable && !strings.HasPrefix(cause.Code, "plane_")
+	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.exchanges.linkFailed.Load() {
+		return
+	}
+	before, err := f.optionalPlane()
+	if err != nil || !before.Team().Mode().InDepot() {
+		return
+	}
+	f.FetchTeam()
+	if after, err := f.optionalPlane(); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
+		f.call.Notef("fleet: colleagues have changed the team's machines, so the command may work if you run it again")
+	}
+}
+
+// ExchangeError returns why the command's last exchange of the team's directory with the depot has failed, or nil.
+func (f *Factory) ExchangeError() error {
+	f.exchanges.mu.Lock()
+	defer f.exchanges.mu.Unlock()
+	return f.exchanges.failed
+}

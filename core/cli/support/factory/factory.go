@@ -1,0 +1,71 @@
+// Package factory gives a command its identity, its state and its connections, as the Factory of gh does.
+//
+// Each command has one Factory, which it receives in its Call. It keeps these invariants:
+//
+//   - Who is acting is decided once, before the command runs. A job with an invitation never gets the account's state.
+//   - There are two ways to open the plane. Plane returns its local state, and Connect adds the authenticated client.
+//   - Neither contacts the depot. The team's directory travels only in the methods of exchange.go.
+//   - The command has one client for the plane, and one for each built-in depot. The Factory closes them.
+//
+// The package must not know what a command does.
+package factory
+
+import (
+	"cmp"
+	"sync"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/sudoprompt"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/sudo"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// Factory is what one command knows and has opened. It is safe for concurrent use.
+type Factory struct {
+	// Identity says who is acting, and Dirs has that actor's state. Neither changes during the command.
+	Identity Identity
+	Dirs     operator.Dirs
+	// Sudo has the person's sudo password, once a host has asked for it.
+	Sudo *sudo.Keeper
+
+	call      *Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
+	globals   cmdflags.Globals
+	shared    operator.Shared
+	views     teamViews
+	exchanges exchangeState
+	clients   clients
+
+	// Screen is locked while the person answers a question, so that the output of other machines does not bury it.
+	Screen sync.Mutex
+
+	joinErr  error // why a job has not got its team's directory
+	loginErr error
+	// Each of these happens once for each command.
+	loggedIn, fetched, notedMove, notedTokenEnd sync.Once
+}
+
+// New resolves who is acting. It contacts no server. The caller must close the result.
+func New(c *command.Call) *Factory {
+	f := &Factory{Dirs: operator.DirsOf(c.Getenv), globals: cmdflags.GlobalsOf(c)}
+	f.call = &Call{Call: c, Factory: f}
+	f.views.byDir = map[string]*teamdir.View{}
+	f.clients.planes = map[planeAt]*planeclient.Client{}
+	f.clients.depots = map[server]*depot.Client{}
+	f.Identity, f.Dirs.JobErr = identityOf(c, f.globals)
+	f.Dirs.Job = f.Identity.Job
+	if job := f.Identity.Job; job != nil {
+		f.globals.TeamPin = cmp.Or(f.globals.TeamPin, string(job.TeamPin))
+		if job.Directory != nil && !f.globals.PlaneGiven { // the team's directory names the plane, and config.toml is the person's
+			f.globals.Plane = ""
+		}
+	}
+	f.Sudo = &sudo.Keeper{Person: sudoprompt.Prompter{Call: c, Screen: &f.Screen}, Dirs: f.Dirs}
+	return f
+}
+
+// Changed returns the plane for which the command has changed something that its team shares, or nil.
+func (f *Factory) Changed() *operator.Plane { return f.shared.Changed() }

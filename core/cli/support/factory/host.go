@@ -1,0 +1,99 @@
+package factory
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// HostArgument is a resolved HOST argument.
+type HostArgument struct {
+	Destination string
+	Flags       sshconfig.Flags
+	Scope       string // the scope of the machine's service, if the argument names a machine
+	Sudo        bool   // that machine's link leads through sudo
+}
+
+// FindHost resolves a HOST argument and its ssh flags without asking the plane. If the argument is the exact
+// name or ID of a linked machine, the result comes from that machine's link. There are two exceptions, in
+// which the argument remains an SSH destination: the SSH configuration has a host with that name, or an ssh
+// flag other than -i is given.
+func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) (HostArgument, error) {
+	typed, route := HostArgument{Destination: word, Flags: flags}, flags
+	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
+		return typed, nil
+	}
+	p, err := c.Factory.optionalPlane()
+	if err != nil {
+		return typed, nil // without a plane, there are no links
+	}
+	links, err := p.Links().All()
+	if err != nil {
+		return typed, err
+	}
+	l, found, ambiguous := operator.FindLink(links, word, true)
+	if !found && ambiguous == nil {
+		return typed, nil
+	}
+	if named, err := operator.SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
+		return typed, err
+	}
+	if ambiguous != nil {
+		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host with this name", word)
+	}
+	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.Sudo()}
+	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
+		return typed, err
+	}
+	if len(flags.Identities) > 0 {
+		h.Flags.Identities = flags.Identities
+	}
+	if !c.WantsJSON() && (l.Host != word || !slices.Equal(h.Flags.Args(), flags.Args())) {
+		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.Flags.Args()...)...))
+	}
+	return h, nil
+}
+
+// ExplainHost adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
+// machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
+// machine can choose its own name.
+func ExplainHost(c *Call, word string, err error) error {
+	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
+		return err
+	}
+	p, noPlane := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
+	if noPlane != nil {
+		return err
+	}
+	links, _ := p.Links().All() // without links, there is no hint
+	var names []string
+	for _, l := range links {
+		if l.Host == word {
+			return err // a link has this SSH destination, so it is not a mistyped machine name
+		}
+		names = append(names, l.Name)
+	}
+	for _, name := range command.Nearest(word, names) {
+		l := links[slices.Index(names, name)]
+		return fault.Of(err).WithHint("did you mean the machine %s at %s? Then use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
+	}
+	return err
+}
+
+// HostOf returns the SSH destination of a machine for a hint, or "" if this computer knows none.
+func (f *Factory) HostOf(machine string) string {
+	p, err := f.optionalPlane()
+	if err != nil {
+		return ""
+	}
+	link, _, _ := p.Links().Get(machine)
+	return link.Host
+}

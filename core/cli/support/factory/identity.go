@@ -1,0 +1,107 @@
+package factory
+
+import (
+	"cmp"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Identity says who is acting: a job, a token, or else the person who has logged in on this computer.
+type Identity struct {
+	// Job is the invitation in InviteVariable, or nil.
+	Job *invitation.Invitation
+	// TokenFile has the automation token that replaces a login, or is empty.
+	TokenFile string
+
+	flagValue   string          // of --sign-key
+	flagKey     *keyring.Source // nil without --sign-key
+	variableKey *keyring.Source // nil without KeyVariable
+}
+
+// HasToken reports whether an automation token replaces the login.
+func (who Identity) HasToken() bool { return who.TokenFile != "" }
+
+func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err error) {
+	who.TokenFile = globals.TokenFile
+	who.variableKey = keyOfVariable(c)
+	c.Bind(command.Flags{keyring.Flag(&who.flagValue)})
+	if who.flagValue != "" {
+		who.flagKey = keyring.NewSource("--sign-key", who.flagValue)
+	}
+	value := c.Getenv(InviteVariable)
+	if value == "" {
+		return who, nil
+	}
+	if !globals.TokenGiven { // a token in config.toml belongs to the account's owner
+		who.TokenFile = ""
+	}
+	who.Job, err = readJobInvitation(value)
+	return who, err
+}
+
+// JobKey returns the key with which the job logs in. Job must be set.
+func (who Identity) JobKey() *keyring.Source {
+	return cmp.Or(who.variableKey, who.flagKey, keyring.NewSource(KeyVariable, "", who.Job.SSHKeys...))
+}
+
+// SigningKey returns the key that signs for a command. "named" is the value of --sign-key. The caller must close the key.
+func SigningKey(c *Call, p *operator.Plane, named string) *keyring.Key {
+	return &keyring.Key{Call: c.Call, Plane: p, Source: c.Factory.Identity.signingKey(p, named)}
+}
+
+func (who Identity) signingKey(p *operator.Plane, named string) *keyring.Source {
+	switch {
+	case named != "" && named == who.flagValue: // it may be a pipe, which the command can read only once
+		return who.flagKey
+	case named != "":
+		return keyring.NewSource("--sign-key", named)
+	case who.Job != nil:
+		return who.JobKey()
+	case who.variableHasLoggedIn(p):
+		return who.variableKey
+	}
+	return keyring.NewSource("--sign-key", "")
+}
+
+// depotKey returns the key that gets a pass. A job without an invitation needs the pass before it has logged in.
+func (who Identity) depotKey(p *operator.Plane) *keyring.Source {
+	if who.flagKey == nil && who.variableKey != nil && !hasFullLogin(p) {
+		return who.variableKey
+	}
+	return who.signingKey(p, who.flagValue)
+}
+
+// variableHasLoggedIn reports whether the stored login belongs to the key in KeyVariable.
+func (who Identity) variableHasLoggedIn(p *operator.Plane) bool {
+	return who.variableKey != nil && p.Login().Key() != "" && who.variableKey.Fingerprint() == p.Login().Key()
+}
+
+func hasFullLogin(p *operator.Plane) bool { return p.Login().Key() != "" && !p.Login().HasLimitedKey() }
+
+// Origins says where the identity and its key come from. A token has no key.
+func (f *Factory) Origins(p *operator.Plane) (identity, key string) {
+	switch who := f.Identity; {
+	case who.HasToken():
+		return f.tokenSetting() + " (" + who.TokenFile + ")", ""
+	case who.Job != nil:
+		return describeInvitation(f.call.Getenv(InviteVariable)), who.JobKey().Origin()
+	case who.variableHasLoggedIn(p):
+		return "the login of the key in " + KeyVariable, who.variableKey.Origin()
+	}
+	return "the last fleet login on this computer", keyring.NewSource("--key of that login", p.Login().KeyFile()).Origin()
+}
+
+// tokenSetting returns the flag, the variable or the file that names the token.
+func (f *Factory) tokenSetting() string {
+	settings, _ := Settings(f.call) // the command has read the same files
+	for _, s := range settings {
+		if s.Key == "token_file" {
+			return s.From
+		}
+	}
+	return "the configuration"
+}

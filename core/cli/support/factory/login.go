@@ -1,0 +1,208 @@
+package factory
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// renewWithin is how much of a session must be left, so that it outlasts a command that waits for its orders.
+const renewWithin = 6 * time.Hour
+
+// token returns what the command presents to the plane.
+func (f *Factory) token(p *operator.Plane, client *planeclient.Client) (secret.Text, error) {
+	if f.Identity.HasToken() {
+		return operator.TokenFile(f.call.File(f.Identity.TokenFile))
+	}
+	if p.Team() != nil {
+		f.loggedIn.Do(func() { f.loginErr = f.logInAlone(p, client) })
+		if f.loginErr != nil {
+			return secret.Text{}, f.loginErr
+		}
+	}
+	token, err := p.Login().Session()
+	if err == nil || !p.Login().SessionSeemsOver() {
+		return token, err
+	}
+	if wrong := fault.Of(client.WrongClock(f.call.Context())); wrong != nil { // another login would not help
+		wrong.Exit = fault.NeedPerson
+		return token, wrong
+	}
+	return token, err
+}
+
+// selfLoginKey returns the key that logs in by itself, or nil if a person must run fleet login.
+func (who Identity) selfLoginKey(p *operator.Plane) *keyring.Source {
+	login := p.Login()
+	switch {
+	case who.Job != nil:
+		return who.JobKey()
+	case login.HasLimitedKey():
+		return cmp.Or(who.variableKey, keyring.NewSource(KeyVariable, ""))
+	case who.variableKey == nil:
+		return nil
+	case login.Key() == "", p.Team().List.IsFormer(login.Key()): // no member's login is in the way
+		return who.variableKey
+	case who.variableKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
+		return nil
+	case login.KeyFile() != "", who.variableHasLoggedIn(p): // the same file or content has logged in before
+		return who.variableKey
+	}
+	return nil
+}
+
+// logInAlone makes sure that a key which logs in by itself has a session.
+func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) error {
+	source := f.Identity.selfLoginKey(p)
+	if source == nil {
+		f.warnOfIgnoredKey(p)
+		return nil
+	}
+	isUnnamed := f.Identity.variableKey == nil && source != f.Identity.flagKey
+	if isUnnamed || source.Fingerprint() == p.Login().Key() {
+		if lasts, err := sessionLasts(f.call.Call, p, client); lasts || err != nil {
+			return err
+		}
+	}
+	key, done, err := source.Open(f.call.Call, p)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := f.Identity.checkJobKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
+		return err
+	}
+	if err := logIn(f.call.Call, p, client, key); err != nil || isUnnamed {
+		return err
+	}
+	return p.Login().SetKeyFile(source.File())
+}
+
+// checkJobKey refuses a member's key beside a job's invitation.
+func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
+	holder, key := v.Holder(fingerprint)
+	switch {
+	case who.Job == nil, key == nil, key.Limited:
+		return nil
+	case slices.Contains(who.Job.SSHKeys, fingerprint): // an administrator has lifted the job's limits
+		return nil
+	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // perhaps the same, but older invitations do not name their key
+		return nil
+	}
+	return fault.Usagef("%s has the invitation of a job, but the key %s belongs to %s", InviteVariable, fingerprint, holder.Name).
+		WithSteps(remedy.Fix("set " + KeyVariable + " to the job's key"))
+}
+
+// warnOfIgnoredKey warns a job that runs in a member's account, and lacks its invitation.
+func (f *Factory) warnOfIgnoredKey(p *operator.Plane) {
+	if f.Identity.variableKey == nil {
+		return
+	}
+	if holder, key := p.Team().Holder(f.Identity.variableKey.Fingerprint()); key != nil && key.Limited {
+		f.call.Notef("fleet: warning: acting as %s, although %s has the key of %s; a job also needs %s", p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
+	}
+}
+
+// sessionLasts asks the plane, because a new role or a restore ends a session early.
+func sessionLasts(c *command.Call, p *operator.Plane, client *planeclient.Client) (bool, error) {
+	token, err := p.Login().Session()
+	if err != nil {
+		return false, nil
+	}
+	me, err := client.As(token).Whoami(c.Context())
+	if fault.CodeOf(err) == wire.CodeLoginRequired {
+		return false, nil
+	}
+	return me.ExpiresAt != nil && time.Until(me.ExpiresAt.Time) > renewWithin, err
+}
+
+func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key ssh.Signer) error {
+	ctx := c.Context()
+	public := signerfile.Of(key.PublicKey())
+	challenge, err := client.Challenge(ctx)
+	if err != nil {
+		return err
+	}
+	if keyring.NeedsTouch(key) {
+		c.Notef("touch your security key to log in")
+	}
+	signature, err := artifact.Sign(wire.LoginMessage(challenge.Nonce, p.URL()), key, wire.NamespaceLogin)
+	if err != nil {
+		return err
+	}
+	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: p.URL(), PublicKey: public.Key, Signature: string(signature)})
+	if err != nil {
+		return explainRefusal(fault.Of(keyring.NameRefused(err, key.PublicKey(), nil)), p, public.Fingerprint)
+	}
+	if err := p.Login().Keep(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
+		return err
+	}
+	return p.Login().KeepKey(ctx, public.Key)
+}
+
+// CanRenewLogin reports whether a person has logged in on this computer before, and is the one who acts.
+func (f *Factory) CanRenewLogin() bool {
+	p, err := f.Plane()
+	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil && p.Login().Key() != ""
+}
+
+// RenewLogin logs in again with the key of the last login. The person must have agreed.
+func (f *Factory) RenewLogin() error {
+	p, err := f.Plane()
+	if err != nil {
+		return err
+	}
+	client, err := f.planeClient(p)
+	if err != nil {
+		return err
+	}
+	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.call.Call, p)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().Key() {
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key of your last login").WithSteps(remedy.Fix("", "login", p.URL()))
+	}
+	return logIn(f.call.Call, p, client, key)
+}
+
+// ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
+// It returns the errors of other keys unchanged.
+func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
+	p, err := f.open(operator.Selection{URL: url})
+	if err != nil || p.Login().Key() != fingerprint || !p.Login().HasLimitedKey() {
+		return refusal
+	}
+	return explainRefusal(fault.Of(refusal), p, fingerprint)
+}
+
+// explainRefusal adds what the team's list says about a key that the plane has refused.
+func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error {
+	switch key, listed := teamlist.FindKey(p.Team().List.Keys(), fingerprint); {
+	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused, f.Code == wire.CodeServerRestored:
+		return f
+	case !listed:
+		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator gives it access with fleet team add"))
+	case key.Expired(time.Now()):
+		return f.WithSteps(remedy.Fix("the key's time ran out at " + key.Limits.Until.Shown() + "; to extend it, an administrator runs").WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
+	default: // the administrator may still have the file of the first invitation
+		return f.WithSteps(remedy.Fix("the team may have ended your access; if not, an administrator can run", "team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))
+	}
+}

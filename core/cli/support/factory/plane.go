@@ -1,0 +1,122 @@
+package factory
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Plane returns the local state of the selected plane, with this computer's copy of its team. It needs no login. It contacts
+// the plane only to fetch the root certificate for a pin that is new on this computer.
+//
+// Each call reads the state anew, and so sees the command's earlier changes.
+func (f *Factory) Plane() (*operator.Plane, error) {
+	p, err := f.open(f.Selection())
+	if err == nil && f.globals.Team == "" && f.Identity.Job == nil {
+		f.noteMove(p)
+	}
+	return p, err
+}
+
+// Selection returns the plane that the flags and settings name. Commands that start or join a team open it without a team.
+func (f *Factory) Selection() operator.Selection {
+	return operator.Selection{URL: f.Dirs.ResolvePlane(f.globals.Plane), Pin: f.globals.CAPin, HasToken: f.Identity.HasToken()}
+}
+
+// SelectPlane makes the rest of the command use the plane at this URL. No other goroutine may be using the factory.
+func (f *Factory) SelectPlane(url string) { f.globals.Plane = url }
+
+// optionalPlane is Plane for work that also succeeds without a plane. It does not fetch a root certificate for --ca-pin alone.
+func (f *Factory) optionalPlane() (*operator.Plane, error) {
+	selection := f.Selection()
+	if f.globals.Team == "" && f.Identity.Job == nil {
+		selection.Pin = ""
+	}
+	return f.open(selection)
+}
+
+func (f *Factory) open(selection operator.Selection) (*operator.Plane, error) {
+	dir, err := f.namedTeam()
+	if err != nil {
+		return nil, err
+	}
+	if dir != "" {
+		return f.openWithNamedTeam(selection, dir)
+	}
+	p, err := selection.Open(f.call.Context(), f.Dirs)
+	if err != nil {
+		return nil, err
+	}
+	f.shared.Add(p)
+	choice, err := p.Membership().Choice()
+	if err != nil || choice.Dir == "" {
+		return p, err
+	}
+	v, err := f.view(choice.Dir)
+	if err != nil {
+		return p, err
+	}
+	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
+}
+
+// namedTeam returns the directory that a job's invitation or --team names, or "".
+func (f *Factory) namedTeam() (string, error) {
+	if err := cmp.Or(f.Dirs.JobErr, f.joinErr); err != nil {
+		return "", err
+	}
+	switch job := f.Identity.Job; {
+	case job != nil && job.Directory != nil:
+		return f.Dirs.TeamCopy(job.Directory.Team)
+	case f.globals.Team != "":
+		return cmdflags.TeamDir(f.call.Call, f.globals.Team)
+	case job != nil:
+		return "", fault.Usagef("the team of %s keeps its directory in git", InviteVariable).
+			WithSteps(remedy.Fix("check the directory out, and set FLEET_TEAM to it"))
+	}
+	return "", nil
+}
+
+// openWithNamedTeam returns the team's plane. If --plane names another plane, that plane has no team.
+func (f *Factory) openWithNamedTeam(selection operator.Selection, dir string) (*operator.Plane, error) {
+	v, err := f.view(dir)
+	if err != nil {
+		return nil, err
+	}
+	if selection, err = selection.OrTeam(f.Dirs, v); err != nil {
+		return nil, err
+	}
+	p, err := selection.Open(f.call.Context(), f.Dirs)
+	if err != nil {
+		return nil, err
+	}
+	f.shared.Add(p)
+	urls, err := p.URLs()
+	if err != nil || !slices.Contains(urls.Known, v.Settings.Plane) {
+		return p, err
+	}
+	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
+}
+
+// noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
+func (f *Factory) noteMove(p *operator.Plane) {
+	v := p.Team()
+	if v == nil || v.Settings == nil {
+		return
+	}
+	sameURL := v.Settings.Plane == p.URL()
+	if sameURL && p.HasPin(v.Settings.Pin) {
+		return
+	}
+	f.notedMove.Do(func() {
+		urls, _ := p.URLs() // without them, the note may be needless
+		hasLeftURL := !sameURL && slices.Contains(urls.Known, v.Settings.Plane)
+		if !hasLeftURL && !p.Changes().Has(operator.TeamChange{Kind: operator.ChangePlane}) {
+			f.call.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
+		}
+	})
+}

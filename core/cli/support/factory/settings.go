@@ -1,0 +1,38 @@
+package factory
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Settings returns the effective value of each global flag, and where that value was set. "further" lists
+// additional flags to include. Settings does not contact the plane.
+func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
+	d := c.Factory.Dirs
+	_, files, err := operator.ReadSettings(d)
+	if err != nil {
+		return nil, err
+	}
+	var all []wire.Setting
+	for _, f := range c.Settings(cmdflags.CommonFlags().With(further...)) {
+		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, Variable: f.Variable, Source: wire.SettingDefault}
+		switch {
+		case f.Flag == cmdflags.PlaneFlag && s.Value == "":
+			if p, err := d.OpenPlane(""); err == nil {
+				s.Value, s.Source = p.URL(), wire.SettingLogin
+			}
+		case f.Source == command.FromCommandLine:
+			s.Source, s.From = wire.SettingFlag, "--"+f.Flag
+		case f.Source == command.FromVariable:
+			s.Source, s.From = wire.SettingVariable, s.Variable
+		case files[f.Flag] != "":
+			s.Source, s.From = wire.SettingFile, files[f.Flag]
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}

@@ -1,0 +1,138 @@
+package factory
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// teamViews has what the command has accepted of each team's directory.
+type teamViews struct {
+	mu       sync.Mutex
+	byDir    map[string]*teamdir.View
+	lastRead atomic.Pointer[teamdir.Accepted] // see team.Session.LastRead
+}
+
+// view returns what this computer accepts of a directory. It looks at the directory once for each command.
+func (f *Factory) view(dir string) (*teamdir.View, error) {
+	f.views.mu.Lock()
+	defer f.views.mu.Unlock()
+	if v := f.views.byDir[dir]; v != nil {
+		return v, nil
+	}
+	v, err := f.Dirs.TeamAt(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.globals.CheckTeamPin(); err != nil {
+		return nil, err
+	}
+	if f.isUnconfirmed(v) || v.Stamp != teamdir.Stamp(dir) {
+		if err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin)); err != nil {
+			return nil, err
+		}
+		if v, err = f.Dirs.TeamAt(dir); err != nil {
+			return nil, err
+		}
+		NoteTeamProblems(f.call.Call, v)
+	}
+	if v == nil {
+		return nil, fmt.Errorf("this computer has not read the team's directory %s", dir)
+	}
+	f.views.byDir[dir] = v
+	return v, nil
+}
+
+// isUnconfirmed reports whether this computer lacks the team, or has confirmed it with another pin than the command's.
+func (f *Factory) isUnconfirmed(v *teamdir.View) bool {
+	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.Anchor)
+}
+
+// NoteTeamProblems tells the person that files of a directory were refused. v can be nil.
+func NoteTeamProblems(c *command.Call, v *teamdir.View) {
+	if v == nil || len(v.Problems) == 0 || c.WantsJSON() {
+		return
+	}
+	c.Notef("fleet: ignoring a change in %s: %s", v.Dir, v.Problems[0])
+	if len(v.Problems) > 1 {
+		c.Notef("fleet: fleet team status shows %d more", len(v.Problems)-1)
+	}
+}
+
+// FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
+func (f *Factory) FollowTeam(p *operator.Plane, v *teamdir.View) error {
+	f.views.mu.Lock()
+	f.views.byDir[v.Dir] = v
+	f.views.mu.Unlock()
+	f.shared.Add(p)
+	return p.Membership().Apply(f.call.Context(), f.Dirs, v)
+}
+
+// ChooseTeam is like FollowTeam, and first changes the person's decisions about the team.
+func (f *Factory) ChooseTeam(p *operator.Plane, v *teamdir.View, change func(*operator.TeamChoice)) error {
+	if err := p.Membership().ChangeChoice(f.call.Context(), change); err != nil {
+		return err
+	}
+	return f.FollowTeam(p, v)
+}
+
+// NoteForTeam notes a change for the team of a command that also works without a plane.
+func (f *Factory) NoteForTeam(change operator.TeamChange) error {
+	p, err := f.optionalPlane()
+	if errors.Is(err, operator.ErrNoPlane) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return p.Changes().Note(change)
+}
+
+// TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
+func TeamSession(c *Call, p *operator.Plane, signKey string) team.Session {
+	f := c.Factory
+	return f.session(c.Call, p, f.Identity.signingKey(p, signKey))
+}
+
+func (f *Factory) session(c *command.Call, p *operator.Plane, key *keyring.Source) team.Session {
+	return team.Session{
+		Printer:     c,
+		Quiet:       c.WantsJSON(),
+		Dirs:        f.Dirs,
+		Plane:       p,
+		Key:         &touchingKey{keyring.Key{Call: c, Plane: p, Source: key}},
+		DepotClient: f.DepotClient,
+		Follow:      func(v *teamdir.View) error { return f.FollowTeam(p, v) },
+		Choose:      func(v *teamdir.View, change func(*operator.TeamChoice)) error { return f.ChooseTeam(p, v, change) },
+		LastRead:    &f.views.lastRead,
+		BeforeEdit:  func(ctx context.Context) error { return f.beforeEdit(ctx, p) },
+	}
+}
+
+// ownSession returns a session with the key that the command shows to the depot.
+func (f *Factory) ownSession(p *operator.Plane) team.Session {
+	return f.session(f.call.Call, p, f.Identity.depotKey(p))
+}
+
+// touchingKey asks for each touch of a security key.
+type touchingKey struct{ keyring.Key }
+
+func (k *touchingKey) Sign(message []byte, namespace string) ([]byte, error) {
+	touch, err := k.NeedsTouch()
+	if err != nil {
+		return nil, err
+	}
+	if touch {
+		k.Call.Notef("touch your security key to sign for the team")
+	}
+	return k.Key.Sign(message, namespace)
+}

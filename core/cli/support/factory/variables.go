@@ -1,0 +1,97 @@
+package factory
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// The variables of a job. Each has a path, or the content of the file, as it is or in base64.
+const (
+	InviteVariable = "FLEET_INVITE_FILE"
+	KeyVariable    = "FLEET_SIGN_KEY"
+)
+
+// HideSecrets takes a job's key and invitation out of the environment of this process, so that no child inherits them. Only
+// the returned function still has them.
+//
+// The variables stay set, to command.Withheld. A child that calls fleet then fails, and does not act as the account's owner.
+func HideSecrets(getenv func(string) string) func(string) string {
+	hidden := map[string]string{}
+	for _, variable := range []string{InviteVariable, KeyVariable} {
+		if command.IsContent(os.Getenv(variable)) {
+			hidden[variable] = getenv(variable)
+			os.Setenv(variable, command.Withheld)
+		}
+	}
+	return func(name string) string { return cmp.Or(hidden[name], getenv(name)) }
+}
+
+// contentOf returns the file that a variable contains.
+func contentOf(variable, value string) ([]byte, error) {
+	if value == command.Withheld {
+		return nil, fault.Usagef("fleet does not pass the content of %s to the programs that it starts", variable).
+			WithSteps(remedy.Fix("set the variable to the path of a file"))
+	}
+	text, err := base64.StdEncoding.DecodeString(strings.TrimSpace(value))
+	if err != nil {
+		text = []byte(value)
+	}
+	return bytes.TrimSuffix(textfile.Decode(text), []byte("\r")), nil // $(cat FILE) removes only the LF of the last CR LF
+}
+
+// keyOfVariable returns nil if KeyVariable is not set.
+func keyOfVariable(c *command.Call) *keyring.Source {
+	switch value := c.Getenv(KeyVariable); {
+	case value == "":
+		return nil
+	case command.IsContent(value):
+		return keyring.InVariable(KeyVariable, func() ([]byte, error) { return contentOf(KeyVariable, value) })
+	default:
+		return keyring.NewSource(KeyVariable, c.File(value))
+	}
+}
+
+// describeInvitation returns a name for the value of InviteVariable that is safe to print.
+func describeInvitation(value string) string {
+	if command.IsContent(value) {
+		return "the content of " + InviteVariable
+	}
+	return InviteVariable + " (" + value + ")"
+}
+
+func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
+	var text []byte
+	const asPerson = "a person unsets the variable, and runs"
+	logIn := remedy.Fix(asPerson, "login", "--invite-file", "FILE").WithPlaceholder()
+	if command.IsContent(value) {
+		text, err = contentOf(InviteVariable, value)
+	} else {
+		text, err = operator.ReadInvitation(value)
+		logIn = remedy.Fix(asPerson, "login", "--invite-file", value)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", InviteVariable, err)
+	}
+	invited, err := invitation.Parse(text)
+	switch {
+	case err != nil:
+		return nil, fault.Usagef("cannot read %s: %w", describeInvitation(value), err)
+	case invited.Secret.Empty():
+		return nil, fault.Usagef("%s is empty; a pipe serves only one command", describeInvitation(value))
+	case !invited.Lasting:
+		return nil, fault.Usagef("%s is not the invitation of a limited key", describeInvitation(value)).WithSteps(logIn)
+	}
+	return &invited, nil
+}

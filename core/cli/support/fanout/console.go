@@ -1,0 +1,202 @@
+package fanout
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"sync"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// console serializes the writes to standard output and standard error, and keeps a live count below them. It is safe
+// for concurrent use.
+//
+// Drawing the count erases the cursor's line, so the count appears only while that line is known to have no output.
+type console struct {
+	call *command.Call
+	live bool // show the count
+	// onBroken, if set, is called once, when standard output cannot be written.
+	onBroken func()
+	// screen, if set, is locked while a question waits for its answer.
+	screen sync.Locker
+
+	mu         sync.Mutex
+	count      string // the latest count
+	drawn      string // the count that is on the screen
+	midLine    bool   // the last write has not ended its line, as a prompt or a progress bar does
+	cursorLost bool   // some output may have moved the cursor to an earlier line
+	err        error  // the first failed write to standard output
+}
+
+// consoleStream is standard output or standard error of a console.
+type consoleStream struct {
+	console *console
+	text    *command.Text
+}
+
+func (c *console) stdout() io.Writer { return consoleStream{c, c.call.Stdout} }
+func (c *console) stderr() io.Writer { return consoleStream{c, c.call.Stderr} }
+
+// TerminalWidth lets command.IsTerminal see the stream behind the console.
+func (s consoleStream) TerminalWidth() int { return command.TerminalWidth(s.text) }
+
+func (s consoleStream) Write(p []byte) (int, error) {
+	c := s.console
+	defer c.lockToDraw()()
+	isOutput := s.text == c.call.Stdout
+	if isOutput && c.err != nil {
+		return 0, c.err
+	}
+	if len(p) == 0 {
+		return 0, nil
+	}
+	c.draw("")
+	defer c.redraw()
+	if c.live {
+		c.midLine = p[len(p)-1] != '\n'
+		c.cursorLost = c.cursorLost || mayLeaveLine(p)
+	}
+	n, err := s.text.Raw().Write(p)
+	if err == nil || !isOutput {
+		return len(p), nil // a failed note must not end the work on a machine
+	}
+	c.err = fmt.Errorf("cannot write output: %w", err)
+	if c.onBroken != nil {
+		c.onBroken()
+	}
+	return n, c.err
+}
+
+// lockToDraw waits until no question is on the screen, and takes the mutex.
+func (c *console) lockToDraw() (unlock func()) {
+	if c.screen == nil {
+		c.mu.Lock()
+		return c.mu.Unlock
+	}
+	c.screen.Lock()
+	c.mu.Lock()
+	return func() {
+		c.mu.Unlock()
+		c.screen.Unlock()
+	}
+}
+
+// screenOf returns the lock that a command's questions hold, or nil.
+func screenOf(c *factory.Call) sync.Locker {
+	_, isFile := c.Stderr.Raw().(*os.File) // another console would take the lock a second time
+	if isFile && command.IsTerminal(c.Stderr) {
+		return &c.Factory.Screen
+	}
+	return nil
+}
+
+// Broken returns an error if standard output cannot be written.
+func (c *console) Broken() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err
+}
+
+// SetCount replaces the live count, which only a terminal shows. An empty text removes it.
+func (c *console) SetCount(text string) {
+	defer c.lockToDraw()()
+	if c.live {
+		c.count = printable.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20)) // a wrapped line could not be erased
+		c.redraw()
+	}
+}
+
+// redraw shows the count, unless that could erase output. The caller holds the mutex.
+func (c *console) redraw() {
+	if !c.midLine && !c.cursorLost {
+		c.draw(c.count)
+	}
+}
+
+// canShowCount reports whether the count can appear below the output so far.
+func (c *console) canShowCount() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.live && !c.midLine && !c.cursorLost
+}
+
+// mayLeaveLine reports whether output has an escape sequence that is incomplete, or does more than set a colour or erase
+// in its line.
+func mayLeaveLine(output []byte) bool {
+	for {
+		i := bytes.IndexByte(output, '\x1b')
+		if i < 0 {
+			return false
+		}
+		if _, final := parseSequence(output[i:]); final != 'm' && final != 'K' {
+			return true
+		}
+		output = output[i+1:]
+	}
+}
+
+// draw changes the count on the screen. The caller holds the mutex.
+func (c *console) draw(text string) {
+	if text != c.drawn {
+		c.call.Stderr.Printf("\r\x1b[K%s", text)
+		c.drawn = text
+	}
+}
+
+// filteredStderr is the standard error of a machine without a prefix. It leaves out the redundant lines while the count
+// can replace them. It holds nothing back, so a prompt appears at once, and a line that arrives in pieces stays.
+type filteredStderr struct {
+	console   *console
+	redundant *regexp.Regexp
+}
+
+func (f filteredStderr) Write(p []byte) (int, error) {
+	out := f.console.stderr() // its writes never fail
+	from, at := 0, 0
+	for line := range bytes.Lines(p) {
+		if f.redundant.Match(line) {
+			out.Write(p[from:at])
+			from = at
+			if f.console.canShowCount() {
+				from += len(line)
+			}
+		}
+		at += len(line)
+	}
+	out.Write(p[from:])
+	return len(p), nil
+}
+
+// Limits for the output that --json collects, in bytes.
+const (
+	maxCollected      = 1 << 20 // of one stream
+	maxCollectedTotal = 64 << 20
+)
+
+// collector collects the output of all machines for one JSON document. It is safe for concurrent use.
+type collector struct {
+	mu    sync.Mutex
+	total int
+}
+
+// collected is one stream of one machine.
+type collected struct {
+	all  *collector
+	data []byte
+	cut  bool
+}
+
+func (c *collected) Write(p []byte) (int, error) {
+	c.all.mu.Lock()
+	defer c.all.mu.Unlock()
+	n := min(len(p), maxCollected-len(c.data), maxCollectedTotal-c.all.total)
+	c.data = append(c.data, p[:n]...)
+	c.all.total += n
+	c.cut = c.cut || n < len(p)
+	return len(p), nil
+}

@@ -1,0 +1,92 @@
+package fanout
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Undisputed is like AtPlane with abbreviations, but refuses a name that a link uses for another machine.
+func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client, word string) (wire.Machine, error) {
+	m, err := lookup.AtPlane(ctx, client, word, false)
+	if err != nil {
+		return m, err
+	}
+	if m.Name != word {
+		NoteFullName(c.Call, word, lookup.Machine{ID: m.ID, Name: m.Name})
+		return m, nil
+	}
+	p, err := c.Factory.Plane()
+	if err != nil {
+		return m, err
+	}
+	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
+}
+
+// checkRecorded is CheckLinkName for a command that does not need the plane.
+func checkRecorded(ctx context.Context, c *factory.Call, l operator.Link) error {
+	p, err := c.Factory.Plane()
+	if err != nil {
+		return err
+	}
+	dispute := lookup.CheckRecorded(p, l)
+	if dispute == nil {
+		return nil
+	}
+	_, client, err := c.Factory.Connect()
+	if err != nil {
+		return dispute
+	}
+	return lookup.CheckLinkName(ctx, p, client, l)
+}
+
+// NameCheck finds disputed names in a list of the plane's machines.
+type NameCheck struct {
+	plane   *operator.Plane
+	linked  map[string]string // machine lookup.IDs by the names of their links
+	names   map[string]string // the names of links by machine ID
+	renamed map[string]bool   // link names whose machine has another name at the plane
+	others  map[string]string // by link name, the ID of another machine that has this name at the plane
+}
+
+// NewNameCheck returns a NameCheck for the plane's links.
+func NewNameCheck(p *operator.Plane) *NameCheck {
+	n := &NameCheck{plane: p, linked: map[string]string{}, names: map[string]string{}, renamed: map[string]bool{}, others: map[string]string{}}
+	links, _ := p.Links().All() // unreadable links lead no command anywhere
+	for _, l := range links {
+		n.linked[l.Name] = l.Machine
+		n.names[l.Machine] = l.Name
+	}
+	return n
+}
+
+// See compares one machine of the list with the links.
+func (n *NameCheck) See(m *wire.Machine) {
+	if name := n.names[m.ID]; name != "" && name != m.Name {
+		n.renamed[name] = true
+	}
+	if id := n.linked[m.Name]; id != "" && id != m.ID {
+		n.others[m.Name] = m.ID
+	}
+}
+
+// Report records the disputes that See has found, and names them.
+func (n *NameCheck) Report(ctx context.Context, c *command.Call) {
+	found := map[string]operator.Dispute{}
+	for _, name := range slices.Sorted(maps.Keys(n.renamed)) {
+		if other := n.others[name]; other != "" {
+			found[name] = operator.Dispute{Linked: n.linked[name], AtPlane: other}
+			c.Notef("fleet: the name %s means machine %s at the plane, but machine %s on this computer", name, other, n.linked[name])
+		}
+	}
+	if len(found) > 0 {
+		n.plane.Links().SetDisputes(ctx, found) // the list is right, even if the state is read-only
+	}
+}

@@ -1,0 +1,200 @@
+// Package fanout runs a command on many machines. It reads the flags that select machines,
+// finds them, works on several at the same time, and prints a result for each and a summary.
+//
+// These rules hold for every command that uses it:
+//   - Every selected machine has exactly one result.
+//   - --parallel limits how many machines the command works on at the same time. This also
+//     limits the number of processes and connections.
+//   - After --max-failed failures or an interrupt, the command does not start on further
+//     machines and reports them as not begun. It finishes the work that it has started, because
+//     an update must not stop halfway.
+//   - Results are sorted by name and ID, with web-2 before web-10. With --jsonl, they are printed as soon as they
+//     exist.
+//   - At most one long line of output per machine is kept in memory, except with --group. If the output is read
+//     slowly, the work on the machines waits.
+//
+// If the argument names a single machine, there is no list of results: the command prints the
+// document of that machine and returns its error.
+//
+// The package uses planes and links. It does not know how to connect to a machine, or what a
+// command does there.
+package fanout
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// DefaultParallel is the default value for --parallel.
+const DefaultParallel = 16
+
+// Spec describes how a person selects machines for a command, and how the command runs on them.
+type Spec struct {
+	// Does is the verb that a dry run prints, such as "stop".
+	Does string
+	// ReadsOnly means that the command changes nothing.
+	ReadsOnly bool
+	// AllByDefault selects all machines if the command line selects none.
+	AllByDefault bool
+	// Trailing, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.Rest.
+	Trailing func(arg string) bool
+	// Linked means that the command needs a link to the machine.
+	Linked bool
+	// NeedsPlane means that the command must miss no machine, so it does not select from the links while the plane is down.
+	NeedsPlane bool
+	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
+	// a selector requires --yes.
+	Destructive bool
+	// Cheap marks a command that spends most of its time waiting. Such a command starts on all machines at
+	// once, and cancels its running work after --max-failed failures.
+	Cheap bool
+	// Waits marks a command that waits for machines which can be away. Its exit code is fault.NotYet, and not
+	// fault.Partial, if nothing has failed but the wait.
+	Waits bool
+	// Paced means that the plane decides when each machine begins. The command then declares --parallel and --max-failed
+	// itself, and Each applies neither. A paced command must be Cheap.
+	Paced bool
+	// Streams means that the output of a machine is printed as it arrives.
+	Streams bool
+	// Ends means that the output of a command that streams comes to an end, so that fleet shows for whom it waits.
+	Ends bool
+	// Counts, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
+	Counts string
+	// Previews means that the command implements --dry-run itself. Each and Over then call the Do function in a
+	// dry run too, and that function must not change anything.
+	Previews bool
+	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
+	FailureExit int
+}
+
+// One holds a command's state for a single machine. If several machines are selected, each line written
+// through the embedded Call is prefixed with the machine's name.
+type One struct {
+	lookup.Machine
+	*factory.Call
+	// Out and Err receive the machine's output. They do not escape control characters.
+	Out, Err io.Writer
+	// Cause takes the reason for an Outcome.Exit other than 0, so that machines with the same reason share one message.
+	// If it is nil, nothing gathers messages, and the command prints the reason itself.
+	Cause *ExitCause
+}
+
+// ExitCause explains an exit code.
+type ExitCause struct {
+	Message, Hint string
+}
+
+// Alone returns the per-machine state for a command that runs on only one machine.
+func Alone(c *factory.Call, m lookup.Machine) *One {
+	return &One{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
+}
+
+// Outcome is the result of the work on one machine.
+type Outcome struct {
+	Document any    // what --json prints for one machine
+	Words    string // the result in words, such as "stopped"
+	// Exit is the exit code of a remote command. A non-zero value marks the result as failed.
+	Exit int
+	// Status is the "status" field of the JSON result. Only some commands set it.
+	Status string
+	// Changes is the "changes" field of the JSON result.
+	Changes []wire.FieldChange
+	// Machine identifies the machine if its ID only became known during the command, as in an install.
+	Machine *lookup.Machine
+	// Printed means that the Do function has already printed the result.
+	Printed bool
+	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Words on
+	// standard error.
+	Show func(c *command.Call) error
+}
+
+// Do performs the command on one machine.
+type Do func(ctx context.Context, o *One) (Outcome, error)
+
+const orOrder = "add --or-order"
+
+var orOrderFlag = command.TypedFlag{Name: "or-order"}
+
+// withoutSSH maps command names to hints on how to do the same without SSH access.
+var withoutSSH = map[string]string{
+	"exec":        "fleet run MACHINE -- CMD",
+	"cp":          "fleet run sends and fetches files; see fleet help files",
+	"logs":        "fleet logs MACHINE --request --wait",
+	"update":      orOrder,
+	"rollback":    orOrder,
+	"restart":     orOrder,
+	"uninstall":   orOrder,
+	"signers add": orOrder,
+	"signers rm":  orOrder,
+	"proxy set":   orOrder,
+	"start":       "run agentd start on the machine",
+	"stop":        "run agentd stop on the machine",
+}
+
+// NoDestination returns the error that command c reports when a machine has no link.
+func NoDestination(c *factory.Call, m lookup.Machine) error {
+	name := command.Quote(m.Label())
+	hint := "fleet host link " + name + " HOST"
+	if p, err := c.Factory.Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
+		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
+	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
+		hint = view.PullHint + "\n" + hint
+	}
+	if instead := withoutSSHHint(c.Call, name); instead != "" {
+		hint += "\nwithout SSH: " + instead
+		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
+			hint += ": " + c.Again(orOrderFlag)
+		}
+	}
+	return fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+}
+
+const codeNoDestination = "no_destination"
+
+// withoutSSHHint returns what does the work of command c on machines without a link, or "".
+func withoutSSHHint(c *command.Call, machines string) string {
+	_, usage, _ := strings.Cut(c.Usage, " ")
+	for words, instead := range withoutSSH {
+		if strings.HasPrefix(usage+" ", words+" ") {
+			instead = fault.ForMachine(instead, machines)
+			for _, flag := range c.Typed() {
+				if start, takesCommand := strings.CutSuffix(instead, "-- CMD"); takesCommand && flag.Name == "script" {
+					return start + command.Quote(append([]string{"--script", flag.Value, "--"}, c.Rest...)...)
+				}
+			}
+			if start, takesCommand := strings.CutSuffix(instead, "CMD"); takesCommand && len(c.Rest) > 0 {
+				return start + command.Quote(c.Rest...)
+			}
+			return instead
+		}
+	}
+	return ""
+}
+
+// ExitOutcome converts the result of a command that has printed its output, including its exit code, to a
+// fanout.Outcome.
+func ExitOutcome(err error) (Outcome, error) {
+	var exit *command.Exit
+	if errors.As(err, &exit) {
+		return Outcome{Exit: exit.Status, Printed: true}, nil
+	}
+	return Outcome{Printed: true}, err
+}
+
+// InWords returns an outcome that is printed in the same form for one machine as for many.
+func InWords(o *One, words string) Outcome {
+	return Outcome{Words: words, Show: func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
+		return err
+	}}
+}

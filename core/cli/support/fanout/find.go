@@ -1,0 +1,165 @@
+package fanout
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Find resolves a MACHINE argument to a machine.
+type Find func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error)
+
+// Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
+// has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
+// may be the full name of another machine that only the plane knows.
+func Linked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	m, err := findLinked(ctx, c, word)
+	if err == nil {
+		NoteFullName(c.Call, word, m)
+	}
+	return m, err
+}
+
+// NoteFullName names the machine that a prefix stands for, before the command acts on it. JSON has the name anyway.
+func NoteFullName(c *command.Call, word string, m lookup.Machine) {
+	if word != m.Name && word != m.ID && !c.WantsJSON() {
+		c.Notef("fleet: %s stands for %s", word, m.Label())
+	}
+}
+
+func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, err := fetchUnlessLinked(c.Factory, word)
+	if err != nil {
+		return lookup.Machine{}, err
+	}
+	l, found, err := p.Links().Find(word, true)
+	if err != nil {
+		return lookup.Machine{}, err
+	}
+	if found && l.Machine != word {
+		return ofLink(l), checkRecorded(ctx, c, l)
+	}
+	if found {
+		return ofLink(l), nil
+	}
+	l, found, several := p.Links().Find(word, false)
+	begins := found || several != nil
+	_, client, err := c.Factory.Connect()
+	if err != nil {
+		if begins {
+			return lookup.Machine{}, unsure(word, l, several, err)
+		}
+		return lookup.Machine{}, unlinked(word, p, err)
+	}
+	m, err := lookup.AtPlane(ctx, client, word, begins)
+	switch f := fault.Of(err); {
+	case err == nil:
+		return withLink(p, m), nil
+	case ctx.Err() != nil:
+		return lookup.Machine{}, ctx.Err()
+	case several != nil && f.Exit == fault.NotFound:
+		return lookup.Machine{}, several
+	case found && f.Exit == fault.NotFound:
+		return ofLink(l), nil
+	case begins:
+		return lookup.Machine{}, unsure(word, l, several, err)
+	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
+		return lookup.Machine{}, err
+	}
+	return lookup.Machine{}, unlinked(word, p, err)
+}
+
+// unlinked returns the error for a name that matches no link and could not be looked up at the plane.
+func unlinked(word string, p *operator.Plane, err error) error {
+	links, _ := p.Links().All() // the caller has read them
+	names := make([]string, len(links))
+	for i, l := range links {
+		names[i] = l.Name
+	}
+	f := fault.Of(err)
+	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
+		WithHint("%s", lookup.DidYouMean(word, names, f.Hint))
+}
+
+// unsure returns the error for an abbreviated machine name that could not be checked with the plane.
+func unsure(word string, l operator.Link, several, err error) error {
+	if several != nil {
+		return several
+	}
+	f := fault.Of(err)
+	return fault.New(f.Exit, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
+		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
+}
+
+func ofLink(l operator.Link) lookup.Machine {
+	return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
+}
+
+// LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
+// checked with the plane, because the locally stored name may be outdated.
+func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, err := fetchUnlessLinked(c.Factory, word)
+	if err != nil {
+		return lookup.Machine{}, err
+	}
+	l, found, err := p.Links().Find(word, true)
+	if err != nil {
+		return lookup.Machine{}, err
+	}
+	if found && l.Machine == word {
+		return ofLink(l), nil
+	}
+	_, client, err := c.Factory.Connect()
+	if err != nil {
+		if found {
+			return lookup.Machine{}, err
+		}
+		return lookup.Machine{}, unlinked(word, p, err)
+	}
+	m, err := lookup.AtPlane(ctx, client, word, true)
+	switch f := fault.Of(err); {
+	case found && err == nil && m.ID != l.Machine:
+		// The linked machine was renamed, and another machine has its old name.
+		return lookup.Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", word, m.ID, l.Machine).
+			WithHint("use the ID")
+	case found && (err == nil || f.Exit == fault.NotFound):
+		return ofLink(l), nil
+	case found:
+		return lookup.Machine{}, err
+	case err == nil:
+		return withLink(p, m), nil
+	case ctx.Err() != nil:
+		return lookup.Machine{}, ctx.Err()
+	case f.Code == wire.CodeNotFound:
+		return lookup.Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet uninstall ACCOUNT@HOST", f.Hint)
+	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
+		return lookup.Machine{}, err
+	}
+	return lookup.Machine{}, unlinked(word, p, err)
+}
+
+// withLink combines a machine record with the machine's link, if there is one. It uses the name from the
+// record, because the link's name may be outdated.
+func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
+	out := lookup.Machine{ID: m.ID, Name: m.Name}
+	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
+		out.Link = &l
+	}
+	return out
+}
+
+// fetchUnlessLinked returns the plane. If the machine has no link, it first asks the depot whether a colleague has made one.
+func fetchUnlessLinked(f *factory.Factory, machine string) (*operator.Plane, error) {
+	p, err := f.Plane()
+	if err != nil || !p.Team().Mode().InDepot() || p.Links().Has(machine) {
+		return p, err
+	}
+	f.FetchTeam()
+	return f.Plane()
+}

@@ -1,0 +1,63 @@
+package fanout
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// listedLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
+// if only the plane can answer, or if nothing matches.
+func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
+	c.Factory.FetchTeam() // a colleague may have changed labels
+	p, err := c.Factory.Plane()
+	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
+		return nil, outage
+	}
+	links, linksErr := p.Links().All()
+	entries, entriesErr := p.Entries().All()
+	labels, labelsErr := p.Entries().SignedLabels()
+	matches, selectorErr := lookup.MatchLabels(s.filter.Selector)
+	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
+		return nil, err
+	}
+	known := map[string]lookup.Machine{}
+	for _, e := range entries { // a machine without a link fails, as it does with the plane
+		known[e.ID] = lookup.Machine{ID: e.ID, Name: e.Name}
+	}
+	for _, l := range links {
+		known[l.Machine] = lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
+	}
+	names := nameset.NewSet(s.words.Patterns)
+	var machines []lookup.Machine
+	var unlabeled []string
+	for id, m := range known {
+		hasName := len(s.words.Patterns) == 0 || names.Has(m.Name, id)
+		// Without signed labels, env!=prod would select a machine whose labels only the plane has.
+		hasLabels := s.filter.Selector == "" || (labels[id] != nil && matches(labels[id]))
+		if hasName && hasLabels {
+			machines = append(machines, m)
+		} else if hasName && labels[id] == nil {
+			unlabeled = append(unlabeled, m.Label())
+		}
+	}
+	for _, pattern := range s.words.Patterns {
+		if !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(pattern, m.Name) }) {
+			return nil, outage
+		}
+	}
+	if len(machines) == 0 {
+		return nil, outage
+	}
+	c.Notef("fleet: the plane is unreachable, so fleet selects from this computer's links and signed labels: %s", view.Count(len(machines), "machine", "machines"))
+	if len(unlabeled) > 0 {
+		c.Notef("left out, because they have no signed labels: %s", Counted(unlabeled))
+	}
+	return machines, nil
+}

@@ -1,0 +1,68 @@
+package fanout
+
+import (
+	"context"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Each letter of a case is a machine: it succeeds (s), fails (f), is unreachable (u) or has no link (n). The work on
+// each takes one second.
+func TestPartOverSSHKeepsItsPace(t *testing.T) {
+	for _, c := range []struct {
+		machines  string
+		canary    int
+		maxFailed int
+		tried     int
+		ordered   int
+		seconds   int
+	}{
+		{machines: "ssssun", tried: 5, ordered: 2, seconds: 1},
+		{machines: "usssn", canary: 1, tried: 4, ordered: 2, seconds: 3},
+		{machines: "nfsss", canary: 2, tried: 2, ordered: 0, seconds: 1},
+		{machines: "sfsn", canary: 1, tried: 3, ordered: 1, seconds: 2},
+		{machines: "fsssn", maxFailed: 1, tried: 1, ordered: 0, seconds: 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var machines []lookup.Machine
+			var order []int
+			for kind := range strings.SplitSeq(c.machines, "") {
+				m := lookup.Machine{Name: kind, Link: &operator.Link{}}
+				if kind == "n" {
+					m.Link = nil
+				}
+				order = append(order, len(machines))
+				machines = append(machines, m)
+			}
+			var mu sync.Mutex
+			tried := 0
+			do := func(_ context.Context, o *One) (Outcome, error) {
+				mu.Lock()
+				tried++
+				mu.Unlock()
+				<-time.After(time.Second)
+				return Outcome{}, map[string]error{"f": io.EOF, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
+			}
+			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
+			report := NewReport(factory.CallOf(call), machines, Layout{})
+			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
+			began := time.Now()
+			unreached := selection.WhereReached(t.Context(), report, order, do)
+			sum := report.Counts()
+			took := int(time.Since(began).Seconds())
+			if tried != c.tried || len(unreached) != c.ordered || took != c.seconds || sum.OK+sum.Failed+sum.NotBegun+len(unreached) != len(machines) {
+				t.Errorf("%+v: tried %d, ordered %d, took %d s", c, tried, len(unreached), took)
+			}
+		})
+	}
+}

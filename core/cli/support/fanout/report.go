@@ -1,0 +1,306 @@
+package fanout
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// Layout says how a Report prints.
+type Layout struct {
+	// Prefixed starts each line of a machine with its name.
+	Prefixed bool
+	// Group prints each different output once, at the end.
+	Group bool
+	// Streams means that machines print the output of commands. JSON then wraps that output.
+	Streams bool
+	// Live shows a count on a terminal.
+	Live bool
+	// Redundant, if set, matches the lines of standard error that are left out while a terminal shows the count.
+	Redundant *regexp.Regexp
+	// Successes says where the text of a success goes.
+	Successes Successes
+}
+
+// Successes is a way to print the Outcome.Words of the machines that have succeeded.
+type Successes int
+
+// Values of Successes.
+const (
+	AsNotes     Successes = iota // on standard error, at once
+	AsArrived                    // in two columns on standard output, at once
+	AsSorted                     // like AsArrived, but in the sequence of the machines
+	NoSuccesses                  // the caller prints them
+)
+
+// Result is the end of a command's work on one machine, whether SSH or an order has done it.
+type Result struct {
+	// Outcome has the status wire.StatusWaiting if an order has not ended. Its words then say why.
+	Outcome
+	Err error
+	// Cause explains an Outcome.Exit other than 0.
+	Cause ExitCause
+	// Code is the reason that a machine has reported for the end of an order, or "".
+	Code string
+	// Quiet keeps a failure out of the text, except for the summary.
+	Quiet bool
+	// OutputMissing appears only in JSON.
+	OutputMissing *wire.MissingOutput
+}
+
+// documentOf returns the JSON form of a result.
+func documentOf(m lookup.Machine, res Result) wire.Result {
+	doc := wire.Result{Machine: m.ID, Name: m.Name, Exit: res.Exit, Status: res.Status, Changes: res.Changes}
+	doc.MachineRef = wire.RefTo(m.ID, m.Name)
+	doc.Document = m.About(res.Document)
+	if f := fault.Of(res.Err); f != nil {
+		doc.Exit = f.Exit
+		doc.Error = &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.Exit}
+		if f.Code == wire.StatusNotBegun {
+			doc.Status = wire.StatusNotBegun
+		}
+	}
+	doc.OutputMissing = res.OutputMissing
+	doc.OK = res.Err == nil && res.Exit == 0
+	return doc
+}
+
+// Report prints the output and the results of a command on several machines: as text, as JSON Lines, or as one
+// document. Each machine is known by its index, and gets exactly one result. A Report is safe for concurrent use.
+type Report struct {
+	*console
+	layout    Layout
+	namesakes map[string]int // how many machines have each name
+	width     int            // of the column of names
+	causes    Causes
+	collector collector
+
+	mu     sync.Mutex // taken before the mutex of the console
+	rows   []row
+	shown  int // how many rows AsSorted has printed
+	sum    wire.Summary
+	groups *Groups
+}
+
+// row is what a Report knows about one machine.
+type row struct {
+	machine lookup.Machine
+	ended   bool
+	outcome Outcome
+	result  wire.Result
+	output  *[2]collected // standard output and standard error, for --json
+}
+
+// widest is the maximum width of the name column, in characters. A longer name pushes its result to the right.
+const widest = 28
+
+// NewReport returns a report about these machines, in this sequence.
+func NewReport(c *factory.Call, machines []lookup.Machine, layout Layout) *Report {
+	live := layout.Live && command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !c.WantsJSON()
+	r := &Report{
+		console:   &console{call: c.Call, live: live, screen: screenOf(c)},
+		layout:    layout,
+		namesakes: map[string]int{},
+		sum:       wire.Summary{Schema: wire.SchemaSummary},
+		groups:    new(Groups),
+	}
+	r.causes.Print = func(text []byte) { r.stderr().Write(text) }
+	for _, m := range machines {
+		r.namesakes[m.Name]++
+		r.rows = append(r.rows, row{machine: m})
+	}
+	for _, m := range machines {
+		r.width = max(r.width, min(utf8.RuneCountInString(r.Label(m)), widest))
+	}
+	return r
+}
+
+// Label returns the name of a machine, or its ID if another machine of the report has the same name.
+func (r *Report) Label(m lookup.Machine) string {
+	if r.namesakes[m.Name] > 1 {
+		return printable.Line(m.ID)
+	}
+	return m.Label()
+}
+
+// Indexes returns the index of each machine, by ID.
+func (r *Report) Indexes() map[string]int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	indexes := make(map[string]int, len(r.rows))
+	for i, row := range r.rows {
+		indexes[row.machine.ID] = i
+	}
+	return indexes
+}
+
+// Grouped reports whether each different output is printed once.
+func (r *Report) Grouped() bool { return r.layout.Group }
+
+// OmitsSuccesses reports whether the caller says what has succeeded.
+func (r *Report) OmitsSuccesses() bool { return r.layout.Successes == NoSuccesses }
+
+// Prefixed reports whether each line of output starts with its machine's name.
+func (r *Report) Prefixed() bool { return r.layout.Prefixed }
+
+// Counts returns the number of results of each kind so far.
+func (r *Report) Counts() wire.Summary {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.sum
+}
+
+// Notes returns the call with streams that do not disturb the live count.
+func (r *Report) Notes() *factory.Call {
+	c := *r.call
+	c.Stdout = command.NewText(r.stdout())
+	c.Stderr = r.call.Stderr.Through(r.stderr())
+	return factory.CallOf(&c)
+}
+
+// One returns the streams of machine i, and the function that writes their unfinished lines.
+func (r *Report) One(i int) (one *One, flush func() error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	row := &r.rows[i]
+	c := r.call
+	label := r.Label(row.machine)
+	var buffered []LineWriter
+	buffer := func(w LineWriter) LineWriter {
+		buffered = append(buffered, w)
+		return w
+	}
+	one = Alone(r.Notes(), row.machine)
+	switch {
+	case c.JSON && r.layout.Streams:
+		row.output = &[2]collected{{all: &r.collector}, {all: &r.collector}}
+		one.Out = &row.output[0]
+		one.Err = &row.output[1]
+	case c.JSONLines && r.layout.Streams:
+		one.Out = buffer(&lines{render: outputs(row.machine, wire.StreamStdout), out: r.stdout()})
+		one.Err = buffer(&lines{render: outputs(row.machine, wire.StreamStderr), out: r.stdout()})
+	case c.WantsJSON(): // each document names its machine, so the lines need no prefix
+		one.Out = buffer(&lines{render: asItIs, out: r.stdout()})
+		one.Err = buffer(&lines{render: prefixed(label), out: r.stderr()})
+	case r.layout.Group:
+		one.Out = buffer(r.groups.Out.Writer(label))
+		one.Err = buffer(r.groups.Err.Writer(label))
+	case r.layout.Prefixed:
+		one.Out = buffer(&lines{render: prefixed(label), out: r.stdout()})
+		one.Err = buffer(&lines{render: r.withoutRedundant(prefixed(label)), out: r.stderr()})
+	case r.live && r.layout.Redundant != nil:
+		one.Err = filteredStderr{r.console, r.layout.Redundant}
+	}
+	one.Stdin = strings.NewReader("")
+	one.Stdout = command.NewText(one.Out)
+	if notes := one.Stderr.NotesAbout(one.ID, one.Name); notes != nil {
+		one.Stderr = notes
+	} else if r.layout.Prefixed || c.WantsJSON() {
+		one.Stderr = command.NewText(buffer(&lines{render: prefixed(label), out: r.stderr()}))
+	}
+	return one, func() (err error) {
+		for _, w := range buffered {
+			err = errors.Join(err, w.Flush())
+		}
+		return err
+	}
+}
+
+// withoutRedundant returns a renderer that applies Layout.Redundant.
+func (r *Report) withoutRedundant(render func(dst, line []byte) []byte) func(dst, line []byte) []byte {
+	if !r.live || r.layout.Redundant == nil {
+		return render
+	}
+	return func(dst, line []byte) []byte {
+		if r.layout.Redundant.Match(line) {
+			return dst
+		}
+		return render(dst, line)
+	}
+}
+
+// Add counts and prints the result of machine i. With --json, Conclude prints it.
+func (r *Report) Add(i int, res Result) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	row := &r.rows[i]
+	if res.Machine != nil {
+		row.machine = *res.Machine
+	}
+	row.ended = true
+	row.outcome = res.Outcome
+	row.result = documentOf(row.machine, res)
+	hasFailed := false
+	switch {
+	case row.result.OK:
+		r.sum.OK++
+	case row.result.Status == wire.StatusWaiting:
+		r.sum.Waiting++
+	case row.result.Status == wire.StatusNotBegun:
+		r.sum.NotBegun++
+	default:
+		r.sum.Failed++
+		hasFailed = true
+	}
+	switch {
+	case r.call.JSONLines:
+		r.stdout().Write(appendJSON(nil, row.result)) // the console records a failed write
+		return
+	case r.call.JSON:
+		return
+	case hasFailed && !res.Quiet:
+		r.causes.Add(r.failureOf(row.machine, res))
+	}
+	if r.layout.Successes != AsSorted {
+		r.showSuccess(row)
+		return
+	}
+	for ; r.shown < len(r.rows) && r.rows[r.shown].ended; r.shown++ {
+		r.showSuccess(&r.rows[r.shown])
+	}
+}
+
+func (r *Report) failureOf(m lookup.Machine, res Result) Failure {
+	failure := Failure{Machine: m, Label: r.Label(m), Message: fmt.Sprintf("exit status %d", res.Exit)}
+	if f := fault.Of(res.Err); f != nil {
+		failure.Message = f.Msg
+		failure.Hint = f.Hint
+	} else if res.Cause.Message != "" {
+		failure.Message = fmt.Sprintf("%s (%s)", res.Cause.Message, failure.Message)
+		failure.Hint = res.Cause.Hint
+	} else if res.Code != "" {
+		failure.Message += " (" + res.Code + ")"
+	}
+	return failure
+}
+
+func (r *Report) showSuccess(row *row) {
+	switch label := r.Label(row.machine); {
+	case !row.result.OK, row.outcome.Words == "", r.layout.Successes == NoSuccesses:
+	case r.layout.Successes == AsNotes:
+		r.Notes().Notef("%s: %s", label, row.outcome.Words)
+	default:
+		r.Notes().Stdout.Printf("%-*s  %s\n", r.width, label, row.outcome.Words)
+	}
+}
+
+// Flush removes the live count, and prints the output and the failures that were held back. It can be called again.
+func (r *Report) Flush() {
+	r.SetCount("")
+	r.mu.Lock()
+	groups := r.groups
+	r.groups = new(Groups)
+	r.mu.Unlock()
+	groups.Print(r.stdout(), r.stderr()) // the console records a failed write
+	r.causes.Flush()
+}

@@ -1,0 +1,338 @@
+package fanout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Selection describes the machines that a command line selects.
+type Selection struct {
+	// Rest holds the arguments after the machines, if Spec.Trailing is set.
+	Rest []string
+	// Spec, Pace and Group can be changed until Each is called.
+	Spec Spec
+	Pace
+	Group bool // print each different output once
+	// Confirmed is true if a destructive command has --yes.
+	Confirmed bool
+	// IgnoreMissing is true if names and patterns without a machine are not errors.
+	IgnoreMissing bool
+
+	filter    wire.MachineFilter // without Names and Except
+	words     Words
+	except    []string // names, lookup.IDs and patterns
+	all       bool
+	reachable bool
+	many      bool
+	// argsFor returns the command's arguments for a set of machines. It is nil if the command line names no machines.
+	argsFor func(set string) []string
+}
+
+// Many reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
+// only one machine.
+func (s *Selection) Many() bool { return s.many }
+
+// All reports whether the command line selects every machine.
+func (s *Selection) All() bool { return s.all && len(s.except)+len(s.words.Patterns) == 0 }
+
+// ReadsInput reports whether standard input has the list of machines.
+func (s *Selection) ReadsInput() bool { return s.words.Input }
+
+func (s *Selection) bySelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
+
+// Selector returns the label selector.
+func (s *Selection) Selector() string { return s.filter.Selector }
+
+// Filter returns the filter that selects the machines, which is empty for --all. It returns nil if the command line
+// names the machines.
+func (s *Selection) Filter() *wire.MachineFilter {
+	if !s.bySelector() && len(s.words.Patterns) == 0 {
+		return nil
+	}
+	f := s.filter
+	f.Names = strings.Join(s.words.Patterns, " ")
+	f.Except = strings.Join(s.except, " ")
+	return &f
+}
+
+// Names returns the names, IDs and patterns on the command line, and those of --except.
+func (s *Selection) Names() (named, except []string) {
+	return slices.Concat(s.words.Typed, s.words.Exact, s.words.Patterns), s.except
+}
+
+// OnlyLabelsAndNames reports whether nothing else selects the machines.
+func (s *Selection) OnlyLabelsAndNames() bool {
+	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.reachable && !s.words.Input
+}
+
+// List returns a Selection that prints a list of results, for a command that finds its machines by itself.
+func (s Spec) List() *Selection {
+	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, many: true}
+}
+
+// Parse reads the arguments and flags that select machines. It does not connect.
+func (s Spec) Parse(c *command.Call) (*Selection, error) {
+	args, rest := c.Args, []string(nil)
+	if s.Trailing != nil {
+		n := slices.IndexFunc(args, s.Trailing)
+		if n < 0 {
+			n = len(args)
+		}
+		if c.FirstGiven(Selectors()) == "" { // the first argument is then a machine, whatever it looks like
+			n = min(max(n, 1), len(args))
+		}
+		args, rest = args[:n], args[n:]
+	}
+	sel, err := s.parse(c, args)
+	if err != nil {
+		return nil, err
+	}
+	sel.Rest = rest
+	sel.argsFor = func(set string) []string { return append([]string{set}, rest...) }
+	return sel, nil
+}
+
+func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
+	f, err := Filter(c)
+	if err != nil {
+		return nil, err
+	}
+	var o options
+	c.Bind(s.flags(&o))
+	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
+	sel.filter.Except = ""
+	sel.all = sel.all || s.AllByDefault && !sel.bySelector() && len(args) == 0
+	if sel.words, err = ParseWords(args); err != nil {
+		return nil, err
+	}
+	sel.many = sel.bySelector() || len(args) > 1 || slices.ContainsFunc(args, IsSet) || len(sel.except) > 0 || o.reachable || o.ignoreMissing
+	sel.IgnoreMissing = o.ignoreMissing
+	sel.Confirmed = o.yes
+	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
+	switch {
+	case sel.all && sel.filter != (wire.MachineFilter{}):
+		return nil, fault.Usagef("--all and selectors exclude each other")
+	case !sel.bySelector() && len(args) == 0:
+		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.Usage)
+	case sel.bySelector() && !sel.words.OnlyPatterns():
+		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
+	case s.Destructive && unnamed && !o.yes && !o.DryRun:
+		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").
+			WithHint("to list the selected machines: %s\nto go ahead: %s", c.Again(command.TypedFlag{Name: "dry-run"}), c.Again(command.TypedFlag{Name: "yes"}))
+	case sel.words.Input:
+		err = checkInputIsFree(c)
+	}
+	return sel, cmp.Or(err, o.check(s.Cheap))
+}
+
+// ParseSelector is like Parse, for a command that has no MACHINE argument. "set" is a part of an argument that names
+// several machines, or "". argsFor returns the arguments with another set in that place. ParseSelector returns nil if
+// the command line has no set, no selector and no --all.
+func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
+	if set == "" && c.FirstGiven(Selectors()) == "" {
+		if flag := c.FirstGiven(s.flags(new(options))); flag != "" {
+			return nil, fault.Usagef("%s needs a selector or --all", flag)
+		}
+		return nil, nil
+	}
+	sel, err := s.parse(c, strings.Fields(set))
+	if err != nil {
+		return nil, err
+	}
+	sel.many = true
+	sel.argsFor = argsFor
+	return sel, nil
+}
+
+// Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
+// argument names no machine. A selector that matches no machine is not an error.
+func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([]lookup.Machine, error) {
+	if err := s.words.ReadInput(c.Call); err != nil {
+		return nil, err
+	}
+	out, err := s.listed(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	ctx = lookup.WithBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
+	var missing []string
+	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
+		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
+			continue // a range can have gaps
+		}
+		m, err := find(ctx, c, word)
+		if i >= len(s.words.Typed) {
+			err = checkExact(word, m, err)
+		}
+		if s.IgnoreMissing && isMissing(err) {
+			missing = append(missing, word)
+			continue
+		}
+		if err != nil {
+			return nil, s.adviseIgnoring(err)
+		}
+		out = append(out, m)
+	}
+	if len(missing) > 0 {
+		c.Notef("left out, because there is no such machine: %s", Counted(missing))
+	}
+	slices.SortStableFunc(out, func(a, b lookup.Machine) int {
+		return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
+	})
+	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
+	// name.
+	seen := map[string]bool{}
+	out = slices.DeleteFunc(out, func(m lookup.Machine) bool {
+		was := seen[m.ID]
+		seen[m.ID] = true
+		return was
+	})
+	if out, err = s.withoutExceptions(ctx, c, out, find); err != nil {
+		return nil, err
+	}
+	out = s.withoutUnlinked(c.Call, out)
+	s.resolve(len(out))
+	return out, nil
+}
+
+// isMissing reports whether the plane has answered that a machine does not exist. An unreachable plane gives other codes.
+func isMissing(err error) bool {
+	code := fault.CodeOf(err)
+	return code == wire.CodeNotFound || code == wire.CodeDeleted
+}
+
+// adviseIgnoring adds a hint if an earlier run of the same command may have removed the machine.
+func (s *Selection) adviseIgnoring(err error) error {
+	if !s.Spec.Destructive || !s.many || !isMissing(err) {
+		return err
+	}
+	f := fault.Of(err)
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n--ignore-missing skips the machines that are gone already"))
+}
+
+// checkExact turns the result for an abbreviation into an error.
+func checkExact(word string, m lookup.Machine, err error) error {
+	if err == nil && m.Name != word && m.ID != word || err != nil && fault.Of(err).Code == "ambiguous" && !strings.Contains(err.Error(), word+" (") {
+		return lookup.NoMachine(word, nil)
+	}
+	return err
+}
+
+// listed returns the machines that the selector and the patterns match.
+func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machine, error) {
+	filter := s.Filter()
+	if filter == nil {
+		return nil, nil
+	}
+	machines, err := s.listedByPlane(ctx, c, filter)
+	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive && !s.Spec.NeedsPlane
+	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && needsOnlySSH {
+		return s.listedLocally(c, f)
+	}
+	return machines, err
+}
+
+func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
+	p, client, err := c.Factory.Connect()
+	if err != nil {
+		return nil, err
+	}
+	filter.Except = "" // withoutExceptions checks them
+	list, leftOut, err := s.places(ctx, p, client, *filter)
+	if err != nil {
+		return nil, err
+	}
+	NoteSelector(ctx, c.Call, client, s.filter, len(list))
+	if !s.Spec.ReadsOnly && len(list) > 0 {
+		NoteFacts(c.Call, s.filter)
+	}
+	for _, pattern := range s.words.Patterns {
+		if !s.bySelector() && !s.IgnoreMissing && !slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
+			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
+		}
+	}
+	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.Links().Has(m.ID) }) {
+		c.Factory.FetchTeam() // the planes of one command share their links
+	}
+	machines, err := lookup.WithLinks(p, list)
+	for i := range machines {
+		machines[i].LeftOut = leftOut[machines[i].ID]
+	}
+	return machines, err
+}
+
+// withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant
+// would be changed.
+func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, machines []lookup.Machine, find Find) ([]lookup.Machine, error) {
+	known := map[string]bool{}
+	for _, word := range s.words.Exact {
+		known[word] = true
+	}
+	for _, m := range machines {
+		known[m.Name] = true
+		known[m.ID] = true
+	}
+	except := slices.Clone(s.except)
+	for _, word := range s.except {
+		switch {
+		case known[word]:
+		case !nameset.IsPattern(word):
+			m, err := find(ctx, c, word)
+			if err := checkExact(word, m, err); err != nil {
+				return nil, fmt.Errorf("--except: %w", err)
+			}
+			except = append(except, m.ID) // its link may have an older name
+		case !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(word, m.Name) }):
+			c.Notef("warning: --except %s leaves out no machine", command.Quote(word))
+		}
+	}
+	set := nameset.NewSet(except)
+	return slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) }), nil
+}
+
+// withoutUnlinked applies --reachable.
+func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) []lookup.Machine {
+	if !s.reachable {
+		return machines
+	}
+	var left []string
+	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool {
+		if m.Link == nil {
+			left = append(left, m.Label())
+		}
+		return m.Link == nil
+	})
+	if len(left) > 0 {
+		c.Notef("left out, because there is no link: %s", Counted(left))
+	}
+	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); len(left) > 0 && instead != "" && len(instead) < maxRepeat {
+		c.Notef("without SSH: %s", instead)
+	}
+	return machines
+}
+
+// ErrNoMatch returns the error of a command that needs at least one machine.
+func ErrNoMatch() error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
+}
+
+// places returns the machines that a filter selects, and by ID why some of them must be left out.
+func (s *Selection) places(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
+	if s.Spec.ReadsOnly {
+		list, err := client.NamesAndIDs(ctx, f)
+		return list, nil, err
+	}
+	return lookup.CheckedPlaces(ctx, p, client, f)
+}

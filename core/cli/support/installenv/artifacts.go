@@ -1,0 +1,28 @@
+package installenv
+
+import (
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/install/compose"
+)
+
+// Artifacts returns the source of the artifacts for all machines of the command.
+func (e *Env) Artifacts() (*compose.Composer, error) {
+	signers, err := e.Signers()
+	if err != nil {
+		return nil, err
+	}
+	e.artifacts.CompareAndSwap(nil, &compose.Composer{Dirs: e.ArtifactDirs(), Signers: signers, Catalog: e.Catalog, Key: e.artifactKey, Notef: e.Call.Notef})
+	return e.artifacts.Load(), nil
+}
+
+// artifactKey returns the key that signs an artifact with plugins.
+func (e *Env) artifactKey() (ssh.Signer, func(), error) {
+	plane, _ := e.Call.Factory.Plane() // a person who is not logged in can install too
+	key, release, err := keyring.Login(e.Call.Call, "--sign-key", e.SignKey, plane)
+	if err == nil && keyring.NeedsTouch(key) {
+		e.Call.Notef("touch your security key %s to sign the agent with its plugins", ssh.FingerprintSHA256(key.PublicKey()))
+	}
+	return key, release, err
+}

@@ -1,0 +1,62 @@
+package installenv
+
+import (
+	"bufio"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/system/promptlock"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// AskHostKey returns a function that asks the person to confirm a host key. The prompt shows the key and any
+// evidence for or against it, such as a known_hosts entry. As in ssh, the person must answer "yes" or enter the
+// key's fingerprint (R2).
+func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
+	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
+		release, err := promptlock.Take(ctx, c.Stdin)
+		if err != nil {
+			return false, err
+		}
+		defer release()
+		what := ""
+		if m.Jump {
+			what = "jump host "
+		}
+		if len(m.Replaces) == 0 {
+			c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
+		} else {
+			warnOfChangedKey(c, m)
+		}
+		for _, e := range m.Evidence {
+			c.Stderr.Plain().Printf("  %s\n", e)
+		}
+		c.Stderr.Plain().Printf("Compare it with the key on the host. Is it right (yes/no/fingerprint)? ")
+		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
+			words := strings.Fields(lines.Text()) // the person may paste a whole line of ssh-keygen -l output
+			pasted := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "SHA256:") })
+			switch answer := strings.ToLower(strings.Join(words, " ")); {
+			case answer == "" || answer == "n" || answer == "no":
+				return false, nil
+			case answer == "yes", pasted >= 0 && hostkey.SameFingerprint(words[pasted], m.Key):
+				return true, nil
+			case pasted >= 0:
+				c.Stderr.Plain().Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.PublicFile(m.Key))
+			}
+			c.Stderr.Plain().Printf("Please type yes, no or the fingerprint: ")
+		}
+		return false, ctx.Err()
+	}
+}
+
+func warnOfChangedKey(c *command.Call, m hostkey.SeenKey) {
+	out := c.Stderr.Plain()
+	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, somebody may be intercepting your connection.\n", m.Place)
+	for _, pin := range m.Replaces {
+		out.Printf("  old: %s %s\n", pin.Type, pin.Fingerprint)
+	}
+	out.Printf("  new: %s\n", hostkey.Describe(m.Key))
+}

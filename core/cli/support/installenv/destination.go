@@ -1,0 +1,80 @@
+package installenv
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
+)
+
+// Destination holds the flags that say how to reach a HOST, and how its host key is confirmed.
+type Destination struct {
+	Ssh          sshconfig.Flags // with paths as they were typed
+	Fingerprints []string
+	trust        string
+}
+
+// Flags returns all flags.
+func (d *Destination) Flags() command.Flags { return d.SSHFlags().With(d.ConfirmFlags()...) }
+
+// SSHFlags returns the flags that ssh has too.
+func (d *Destination) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.Ssh) }
+
+// ConfirmFlags returns the flags that confirm host keys without a prompt.
+func (d *Destination) ConfirmFlags() command.Flags {
+	return command.Flags{
+		command.Strings(&d.Fingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
+		command.Choice(&d.trust, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged", "known_hosts", "cert-authority", "unchanged"),
+	}.For("SSH")
+}
+
+const trustFlag = "trust"
+
+// Check refuses an invalid HOST or port before fleet prompts or connects.
+func (d *Destination) Check(c *command.Call, hosts ...string) error {
+	for _, h := range hosts {
+		if _, err := sshconfig.ParseDestination(h); err != nil {
+			return err
+		}
+	}
+	portGiven := c.FirstGiven(command.Flags{cmdflags.PortFlag(&d.Ssh.Port)}) != ""
+	if portGiven && (d.Ssh.Port < 1 || d.Ssh.Port > 65535) {
+		return fault.Usagef("-p must be a port from 1 to 65535, not %d", d.Ssh.Port)
+	}
+	return nil
+}
+
+// Confirmation returns what --fingerprint and --trust confirm.
+func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
+	fingerprints, err := hostkey.ParseFingerprints(d.Fingerprints)
+	return ssh.Confirmation{Fingerprints: fingerprints, Trust: d.trust, Command: c.Without(trustFlag)}, err
+}
+
+// Find interprets a HOST argument, which can be the name of a machine.
+func (d *Destination) Find(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
+	return factory.FindHost(ctx, c, word, d.Ssh.Absolute())
+}
+
+// ScopeFlag returns --scope.
+func ScopeFlag(into *string) command.Flag {
+	return command.String(into, "scope", "", "`SCOPE` of the service: user or system")
+}
+
+// SudoFlag returns --sudo, which Ansible calls --become.
+func SudoFlag(into *bool) command.Flag {
+	return command.Bool(into, "sudo", "log in as yourself, and use root's agent through sudo").Alias("become")
+}
+
+// CheckScope rejects an invalid value of --scope.
+func CheckScope(scope string) error {
+	if scope != "" && scope != place.User && scope != place.System {
+		return fault.Usagef("--scope must be user or system, not %q", scope)
+	}
+	return nil
+}

@@ -1,0 +1,253 @@
+package installenv
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/keyring"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/sudo"
+)
+
+// Env holds the dependencies that fleet-host's commands share.
+type Env struct {
+	build     Build
+	Call      *factory.Call
+	Dirs      operator.Dirs
+	stateDir  string
+	Catalog   *plugin.Catalog
+	plugins   *plugin.Pool // the running transports and service managers
+	Refusals  ssh.Refusals
+	artifacts atomic.Pointer[compose.Composer]
+	Resolver  sshconfig.Resolver
+	Pins      *hostkey.Store
+	// SignKey is the file of the key that signs an artifact with plugins, or "" for the login key.
+	SignKey string
+	// SudoHosts has the hosts without links that the command reaches through sudo.
+	SudoHosts []sudo.Host
+}
+
+// With returns the Run function for a command that needs the person's directories. If the first argument turns out
+// to be an unknown host name, the error suggests machines with similar names.
+func With(b Build, run func(context.Context, *Env, *factory.Call) error) func(context.Context, *factory.Call) error {
+	return func(ctx context.Context, c *factory.Call) error {
+		e, err := New(b, c)
+		if err != nil {
+			return err
+		}
+		defer e.Close()
+		err = run(ctx, e, c)
+		return factory.ExplainHost(c, strings.TrimSpace(c.Arg(0)), err)
+	}
+}
+
+// New returns the Env of a command. The caller must close it.
+func New(b Build, c *factory.Call) (*Env, error) {
+	e := &Env{build: b, Call: c, Dirs: c.Factory.Dirs, Resolver: operator.SSHResolver(c.Getenv)}
+	var err error
+	if e.stateDir, err = e.Dirs.State(); err != nil {
+		return nil, err
+	}
+	e.Pins = hostkey.OpenStore(e.stateDir)
+	run, err := e.Dirs.Runtime()
+	if err != nil {
+		return nil, err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
+	}
+	log := hclog.NewNullLogger()
+	if cmdflags.GlobalsOf(c.Call).Verbose {
+		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
+	}
+	e.Catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
+	e.Catalog.Version, e.Catalog.Log = b.Version, log
+	e.plugins = &plugin.Pool{Catalog: e.Catalog}
+	return e, nil
+}
+
+// Close stops the plugins.
+func (e *Env) Close() {
+	if err := e.plugins.Close(); err != nil {
+		e.Notef("cannot stop a plugin: %v", err)
+	}
+}
+
+// serviceManager returns a service manager plugin. One process serves all machines of a command.
+func (e *Env) serviceManager(ctx context.Context, name string) (register.Manager, error) {
+	s, err := e.plugins.Service(ctx, name)
+	if err != nil {
+		return nil, err // returning s would produce a non-nil interface that holds a nil pointer
+	}
+	return s, nil
+}
+
+// Notef prints a message only if -v is set.
+func (e *Env) Notef(format string, args ...any) { cmdflags.Verbosef(e.Call.Call, format, args...) }
+
+// Signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the person
+// added.
+func (e *Env) Signers() (artifact.Signers, error) {
+	s, err := artifact.LoadSigners(e.SignersFile())
+	if err != nil {
+		return nil, err
+	}
+	if e.build.ArtifactSigner != "" {
+		own, err := artifact.ParseSigners([]byte(e.build.ArtifactSigner))
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the built-in signer: %w", err)
+		}
+		for _, k := range own {
+			s = s.Add(k)
+		}
+	}
+	return s, nil
+}
+
+// SignersFile returns the path of the keys that the person trusts to sign artifacts.
+func (e *Env) SignersFile() string { return filepath.Join(e.stateDir, "artifact-signers") }
+
+// ArtifactDirs returns the directories to search for artifacts, in order.
+func (e *Env) ArtifactDirs() []string {
+	var dirs []string
+	if d := e.Call.Getenv("FLEET_ARTIFACT_DIR"); d != "" {
+		dirs = append(dirs, d)
+	}
+	if d, err := e.Dirs.Data(); err == nil {
+		dirs = append(dirs, filepath.Join(d, "artifacts"))
+	}
+	if self, err := os.Executable(); err == nil {
+		for _, place := range workstation.ProgramDirs(self) {
+			dirs = append(dirs, filepath.Join(place, "artifacts"))
+		}
+	}
+	return dirs
+}
+
+// ownCommand identifies the command of this process in env.refusals. The mux serves other commands.
+const ownCommand = "own"
+
+// Connector returns a Connector for machines whose host keys are pinned. To let a person confirm
+// new host keys, the caller sets Connector.Ask.
+func (e *Env) Connector() ssh.Connector {
+	return ssh.Connector{Resolver: e.Resolver, Pins: e.Pins, Transport: e.transport, Refusals: e.Refusals.Of(ownCommand),
+		Output: e.Call.Stderr.Lines(), Notef: e.Notef}
+}
+
+// Installer returns the environment for an install. For commands that change nothing, p and client
+// can be nil.
+func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install.Env, error) {
+	signers, err := e.Signers()
+	if err != nil {
+		return nil, err
+	}
+	artifacts, err := e.Artifacts()
+	if err != nil {
+		return nil, err
+	}
+	plugins, _, err := e.Catalog.Discover()
+	if err != nil {
+		return nil, err
+	}
+	in := &install.Env{
+		Setup: steps.Setup{
+			Managers: func(goos, goarch string) plugin.Managers { return plugin.ServiceManagers(plugins, goos, goarch) },
+			Launch:   e.serviceManager,
+			Signers:  signers,
+			Report:   func(wire.Step) {},
+			Notice:   func(string, ...any) {},
+			Verbosef: e.Notef,
+		},
+		Connector:        e.Connector(),
+		Artifacts:        artifacts,
+		SudoWithPassword: e.sudoWithPassword,
+		Open:             e.openAgent,
+		Sent:             func(int64, int64) {},
+	}
+	if p != nil {
+		in.Links = linkStore{p.Links(), p}
+		in.PlaneURL = p.URL()
+		in.RootsPEM = p.RootsPEM()
+		if client != nil {
+			in.Plane, in.Whoami = keyring.Admitter{Client: client, Call: e.Call.Call, Plane: p}, client.Whoami
+		}
+		in.PersonKey = p.Login().PublicKey()
+		if p.Team() != nil {
+			in.Team = p.Lists().ForMachines
+		}
+	}
+	return in, nil
+}
+
+func (e *Env) sudoWithPassword(ctx context.Context, c *ssh.Conn) error {
+	return e.Call.Factory.Sudo.Answer(ctx, sudo.Request{
+		Host: sudo.Host{Login: c.Config.String(), Key: c.Fingerprint()},
+		All:  func() []sudo.Host { return append(reach.SelectedSudoHosts(ctx, e.Call), e.SudoHosts...) },
+		Try:  func(password *wire.SudoPassword) error { return c.BecomeRoot(ctx, password) },
+	})
+}
+
+// openAgent connects to the agent on a machine.
+func (e *Env) openAgent(ctx context.Context, c *ssh.Conn, d place.Dirs) (steps.Agent, error) {
+	a := ssh.NewAgentSocket(c, d, "", e.Notef)
+	t, err := a.Mint(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	return steps.AgentOf(agentclient.New(dialerOf{a, t})), nil
+}
+
+// dialerOf connects to an agent, and gets a new token if the old one is refused.
+type dialerOf struct {
+	*ssh.AgentSocket
+	token secret.Text
+}
+
+func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	if renew {
+		return d.Mint(ctx, "")
+	}
+	return d.token, nil
+}
+
+// Build holds the values that the linker sets in this program.
+type Build struct {
+	Version string
+	// ArtifactSigner is a public key in authorized_keys format, or "". fleet trusts artifacts that are
+	// signed with this key, or with a key that the person added.
+	ArtifactSigner string
+}
+
+// LinkInstaller returns an installer that runs commands of agentd over the links of the selected plane. It needs no login.
+func (e *Env) LinkInstaller() (*install.Env, error) {
+	p, err := e.Call.Factory.Plane()
+	if err != nil {
+		return nil, err
+	}
+	return e.Installer(p, nil)
+}

@@ -1,0 +1,48 @@
+package installenv
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// linkStore implements install.LinkStore with the local state of a plane.
+type linkStore struct {
+	operator.Links
+	plane *operator.Plane
+}
+
+func (s linkStore) LearnAddress(machine string, id wire.Identity) error {
+	_, err := s.plane.Machines().LearnAddress(machine, id)
+	return err
+}
+
+func (s linkStore) ForgetKey(machine string) error { return s.plane.Machines().ForgetKey(machine) }
+
+func (s linkStore) Forget(ctx context.Context, machines ...string) error {
+	return s.plane.Machines().Forget(ctx, machines...)
+}
+
+func (s linkStore) NoteFirstLabels(machine string, labels map[string]string) error {
+	return s.plane.Changes().NoteFirstLabels(machine, labels)
+}
+
+func (s linkStore) NoteDeleted(machine string) error {
+	return s.plane.Changes().Note(operator.TeamChange{Kind: operator.ChangeDeleted, Subject: machine})
+}
+
+func (s linkStore) OwnKeys() []string {
+	if s.plane.Login().Key() == "" {
+		return nil
+	}
+	own := []string{s.plane.Login().Key()}
+	if v := s.plane.Team(); v != nil {
+		if me, key := v.Holder(own[0]); key != nil {
+			for _, other := range me.Keys {
+				own = append(own, other.Fingerprint)
+			}
+		}
+	}
+	return own
+}

@@ -1,0 +1,57 @@
+package installenv
+
+import (
+	"context"
+	"net"
+
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/transports/direct"
+)
+
+// transport returns a transport plugin for one connection. The "direct" transport is an exception and runs in this process,
+// because starting a plugin would take longer than opening its TCP connection.
+func (e *Env) transport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
+	if name == direct.Describe("").Name {
+		return ownDirect{th}, nil
+	}
+	t, err := e.plugins.Transport(ctx, name, th)
+	if err != nil {
+		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
+	}
+	return checkedTransport{t}, nil
+}
+
+// checkedTransport refuses a target that the plugin's description does not cover.
+type checkedTransport struct{ *plugin.Transport }
+
+func (c checkedTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
+	d := c.Description()
+	if err := plugin.CheckOptions(d, t.Options); err != nil {
+		return nil, false, err
+	}
+	if !(sshconfig.Transport{Name: d.Name}).IsOwn() { // fleet's own transports check the way themselves
+		if err := plugin.CheckWays(d, t); err != nil {
+			return nil, false, err
+		}
+	}
+	return c.Transport.Dial(ctx, t)
+}
+
+// ownDirect runs the "direct" transport in this process.
+type ownDirect struct{ host sdk.TransportHost }
+
+func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
+	if err := plugin.CheckOptions(direct.Describe(""), t.Options); err != nil {
+		return nil, false, err
+	}
+	conn, err = direct.Transport{}.Dial(ctx, d.host, t)
+	return conn, true, err
+}
+
+// Dir returns "". Only transports that use jump hosts need a directory, to hold their ssh-agent sockets.
+func (ownDirect) Dir() string { return "" }
+
+func (ownDirect) Close() error { return nil }

@@ -1,0 +1,31 @@
+package installenv
+
+import (
+	"net"
+	"testing"
+
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+func TestDirectConnectionStartsNoPlugin(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	e := &Env{plugins: &plugin.Pool{Catalog: &plugin.Catalog{}}} // there are no plugins
+	tr, err := e.transport(t.Context(), "direct", sdk.NoTransportHost{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := l.Addr().(*net.TCPAddr)
+	conn, detached, err := tr.Dial(t.Context(), sdk.Target{Hop: sdk.Hop{Host: at.IP.String(), Port: at.Port}})
+	if err != nil || !detached {
+		t.Fatal(err, detached)
+	}
+	conn.Close()
+	if _, err := e.transport(t.Context(), "proxyjump", sdk.NoTransportHost{}); err == nil {
+		t.Error("the transport proxyjump started without its plugin")
+	}
+}

@@ -1,0 +1,157 @@
+package keyring
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/agent"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// signingHost is the host whose ssh configuration says where the person's keys are. No such host exists, so the
+// answer consists of the settings for all hosts, unless the person has written a Host block for it.
+const signingHost = "fleet.invalid"
+
+// candidate is an SSH key that can sign.
+type candidate struct {
+	signer ssh.Signer
+	from   string
+}
+
+func withFingerprint(keys []candidate, fingerprint string) ssh.Signer {
+	for _, c := range keys {
+		if ssh.FingerprintSHA256(c.signer.PublicKey()) == fingerprint {
+			return c.signer
+		}
+	}
+	return nil
+}
+
+// keyring finds the person's SSH keys where ssh finds them. It begins with SSH_AUTH_SOCK and the default files. It adds
+// IdentityAgent and IdentityFile only on demand, because that runs ssh, and can make a password manager ask to be unlocked.
+type keyring struct {
+	call       *command.Call
+	inAgents   []candidate // the keys in the ssh-agents
+	files      []string
+	configured bool // addConfigured has run
+	closers    []func()
+
+	agentErr      error    // why an ssh-agent did not list its keys
+	unusable      []error  // why files cannot sign, as of the last call of usable
+	unusableFiles []string // those files
+}
+
+// openKeyring connects to the ssh-agent. The keys of the keyring can sign until it is closed.
+func openKeyring(c *command.Call) *keyring {
+	k := &keyring{call: c}
+	k.addAgent(c.Getenv("SSH_AUTH_SOCK"))
+	home := c.Getenv("HOME")
+	if home == "" {
+		home, _ = os.UserHomeDir()
+	}
+	if home != "" {
+		for _, name := range sshconfig.DefaultKeyNames() {
+			k.files = append(k.files, filepath.Join(home, ".ssh", name))
+		}
+	}
+	return k
+}
+
+func (k *keyring) close() {
+	for _, closeOne := range k.closers {
+		closeOne()
+	}
+}
+
+func (k *keyring) addAgent(socket string) {
+	if socket == "" {
+		return
+	}
+	conn, err := net.DialTimeout("unix", socket, 5*time.Second)
+	if err != nil {
+		k.agentErr = err
+		return
+	}
+	stop := context.AfterFunc(k.call.Context(), func() { conn.Close() })
+	k.closers = append(k.closers, func() { stop(); conn.Close() })
+	signers, err := fleetssh.AgentKeys(conn, agent.NewClient(conn), 2*time.Minute) // allow time to touch a security key
+	k.agentErr = err
+	for _, s := range signers {
+		key := asPlainKey(s)
+		if key != nil && withFingerprint(k.inAgents, ssh.FingerprintSHA256(key.PublicKey())) == nil {
+			k.inAgents = append(k.inAgents, candidate{key, "ssh-agent"})
+		}
+	}
+}
+
+// addConfigured adds the ssh-agent and the key files that the ssh configuration names.
+func (k *keyring) addConfigured() {
+	if k.configured {
+		return
+	}
+	k.configured = true
+	config, err := operator.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
+	if err != nil {
+		cmdflags.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
+		return
+	}
+	if config.IdentityAgent != k.call.Getenv("SSH_AUTH_SOCK") {
+		k.addAgent(config.IdentityAgent)
+	}
+	for _, file := range config.IdentityFiles {
+		if config.IdentityFileSet && !slices.Contains(k.files, file) {
+			k.files = append(k.files, file)
+		}
+	}
+}
+
+// named returns the key that a source holds or names.
+func (k *keyring) named(source *Source) (ssh.Signer, error) {
+	s, err := source.signer(k.inAgents)
+	needsAgent := err != nil && source.Fingerprint() != ""
+	if !needsAgent || k.configured {
+		return s, err
+	}
+	k.addConfigured()
+	return source.signer(k.inAgents)
+}
+
+// usable returns each key that can sign once.
+func (k *keyring) usable() ([]candidate, error) {
+	k.unusable, k.unusableFiles = nil, nil
+	found := slices.Clone(k.inAgents)
+	for _, path := range k.files {
+		if _, err := os.Stat(path); err != nil {
+			continue
+		}
+		s, err := NewSource("", path).signer(k.inAgents)
+		switch {
+		case err == nil:
+			found = append(found, candidate{s, path})
+		case errors.Is(err, fault.ErrReadInterrupted):
+			return nil, err
+		default:
+			k.unusable = append(k.unusable, err)
+			k.unusableFiles = append(k.unusableFiles, path)
+		}
+	}
+	var distinct []candidate
+	for _, c := range found {
+		if withFingerprint(distinct, ssh.FingerprintSHA256(c.signer.PublicKey())) == nil {
+			distinct = append(distinct, c)
+		}
+	}
+	return distinct, nil
+}

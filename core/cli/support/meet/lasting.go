@@ -1,0 +1,164 @@
+package meet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// lasting is the reach.Target of a command at a depot. While a person attends, it replaces a meeting that has run out, as
+// happens while a laptop sleeps. It is safe for concurrent use.
+type lasting struct {
+	meeter  *meeter
+	current atomic.Pointer[target]
+
+	life     context.Context // ends at Close
+	end      context.CancelFunc
+	renewing sync.WaitGroup
+
+	mu      sync.Mutex
+	renewal *renewal // the last one, unless it has succeeded
+}
+
+// renewal is one attempt to replace a meeting. It outlives the request that has started it, because it can wait for the
+// person, and all requests share it.
+type renewal struct {
+	done chan struct{}
+	err  error // set under lasting.mu, before done is closed
+}
+
+func newLasting(m *meeter, first *target) *lasting {
+	l := &lasting{meeter: m}
+	l.life, l.end = context.WithCancel(context.Background())
+	l.current.Store(first)
+	return l
+}
+
+// Attend is called by reach.Agent.Attend.
+func (l *lasting) Attend(p reach.Person) { l.meeter.person.Store(&p) }
+
+func (l *lasting) ID() string   { return l.current.Load().ID() }
+func (l *lasting) Name() string { return l.current.Load().Name() }
+
+// Dial implements reach.Target.
+func (l *lasting) Dial(ctx context.Context) (conn net.Conn, err error) {
+	err = l.use(ctx, func(t *target) (err error) {
+		conn, err = t.Dial(ctx)
+		return err
+	})
+	return conn, err
+}
+
+// Token implements reach.Target.
+func (l *lasting) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
+	err = l.use(ctx, func(t *target) (err error) {
+		token, err = t.Token(ctx, renew)
+		return err
+	})
+	return token, err
+}
+
+// Control implements reach.Target.
+func (l *lasting) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
+	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a meeting", verb)
+}
+
+// Close implements reach.Target.
+func (l *lasting) Close() error {
+	l.mu.Lock()
+	l.end()
+	l.mu.Unlock()
+	l.renewing.Wait()
+	return l.current.Load().Close()
+}
+
+// use makes a request at the current meeting, and again at a new one if needed.
+func (l *lasting) use(ctx context.Context, request func(*target) error) error {
+	t := l.current.Load()
+	err := request(t)
+	if l.meeter.person.Load() == nil || !(hasRunOut(err) || needsLogin(err)) {
+		return err
+	}
+	if r := l.renew(t); r != nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(comeWithin): // net/http does not cancel a dial
+			return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "waiting for a new meeting")
+		case <-r.done:
+		}
+		if r.err != nil {
+			return r.err
+		}
+	}
+	return request(l.current.Load())
+}
+
+// renew returns the attempt that replaces a meeting, or nil if there is nothing to wait for.
+func (l *lasting) renew(old *target) *renewal {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.current.Load() != old || l.life.Err() != nil {
+		return nil
+	}
+	if r := l.renewal; r != nil && (r.err == nil || isEnded(r.err)) {
+		return r
+	}
+	r := &renewal{done: make(chan struct{})}
+	l.renewal = r
+	l.renewing.Go(func() {
+		defer close(r.done)
+		l.meeter.forgetFailures()
+		next, err := l.meeter.meetWithLogin(l.life, old.call, old.machine)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if err != nil {
+			r.err = old.renewalError(err)
+			return
+		}
+		l.renewal = nil
+		l.current.Store(next)
+		old.Close()
+	})
+	return r
+}
+
+// renewalError gives an error the code wire.CodeMeetingEnded exactly if another attempt is in vain. Clients stop at that code.
+func (t *target) renewalError(err error) error {
+	switch f := fault.Of(err); {
+	case hasRunOut(err):
+		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)
+	case !isEnded(err) && (f.Exit == fault.Refused || f.Exit == fault.NeedPerson || f.Exit == fault.NotFound || f.Exit == fault.Usage):
+		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
+	}
+	return err
+}
+
+func hasRunOut(err error) bool { return errors.As(err, new(ranOut)) }
+
+// forgetFailures lets the command ask for meetings again, with the present login.
+func (m *meeter) forgetFailures() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stale = true
+	clear(m.failed)
+}
+
+// notef tells the person why the command waits.
+func (m *meeter) notef(c *command.Call, format string, args ...any) {
+	if person := m.person.Load(); person != nil {
+		(*person).Status(fmt.Sprintf(format, args...))
+	} else {
+		c.Notef("fleet: "+format, args...)
+	}
+}

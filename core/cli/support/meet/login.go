@@ -1,0 +1,69 @@
+package meet
+
+import (
+	"context"
+	"errors"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// needsLogin also looks at the causes of an error, because a name cannot be resolved without the plane.
+func needsLogin(err error) bool {
+	return err != nil && (fault.CodeOf(err) == wire.CodeLoginRequired || needsLogin(errors.Unwrap(err)))
+}
+
+// offersLogin reports whether a new login would fix an error, and a person can agree to it.
+func (m *meeter) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
+	return needsLogin(err) && c.Interactive() && !c.WantsJSON() && fanout.Selected(ctx) == nil && c.Factory.CanRenewLogin()
+}
+
+// withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
+func (m *meeter) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
+	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
+		return err
+	}
+	err := c.Factory.RenewLogin()
+	m.mayLogIn.Store(reach.Unreachable(err))
+	if err != nil {
+		return err
+	}
+	m.forgetFailures()
+	return try()
+}
+
+func (m *meeter) agreesToLogin(ctx context.Context, c *command.Call) bool {
+	const reason, action = "your login has ended", "log in again"
+	if m.mayLogIn.Load() {
+		return true
+	}
+	if person := m.person.Load(); person != nil {
+		return (*person).Agrees(ctx, reason, action)
+	}
+	yes, _ := c.Confirm(ctx, "fleet: "+reason+"; "+action+"? [y/N] ") // an interrupt means no
+	return yes
+}
+
+func (m *meeter) meetWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *target, err error) {
+	err = m.withLogin(ctx, c, func() (err error) {
+		t, err = m.meet(ctx, c, machine)
+		return err
+	})
+	return t, err
+}
+
+func (m *meeter) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
+	if !wantsMeeting(ctx, c, lookup.Machine{}) {
+		return m.find(ctx, c, word)
+	}
+	err = m.withLogin(ctx, c, func() (err error) {
+		machine, err = m.find(ctx, c, word)
+		return err
+	})
+	return machine, err
+}

@@ -1,0 +1,358 @@
+// Package meet lets a command reach a machine at the built-in depot, as one more kind of reach.Target (R50).
+//
+// # Invariants
+//
+//   - Without --via-depot, only a command at a terminal for one machine asks for a meeting. The machine has no link, or
+//     SSH refuses a team member's login. A wrong host key never leads to a meeting, and neither does a link through sudo.
+//   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
+//   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
+//   - A command that has begun its work asks for another meeting only while a person attends it, and only if the last one
+//     has run out. A meeting that somebody has ended or refused ends the command.
+//   - fleet renews a login only after the person has agreed.
+//   - A command withdraws the orders that it has submitted and not used.
+//
+// The package must not know what a command asks of an agent.
+package meet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Commands returns the commands that build() makes, with the flags for meetings and with a Reach that obeys them.
+func Commands(links reach.Reach, build func(reach.Reach) []*command.Command) []*command.Command {
+	m := &meeter{links: links, failed: map[string]error{}, unused: map[string]*operator.Meeting{}}
+	via := links
+	via.Find = m.findWithLogin
+	via.Open = m.open
+	commands := build(via)
+	addFlags(commands)
+	return commands
+}
+
+func addFlags(commands []*command.Command) {
+	for _, cmd := range commands {
+		addFlags(cmd.Sub)
+		addFlags(cmd.Verbs)
+		if cmd.Run != nil {
+			cmd.Flags = cmd.Flags.With(new(cmdflags.MeetingOptions).Flags()...)
+		}
+	}
+}
+
+// meeter has the meetings of one command line. It is safe for concurrent use.
+type meeter struct {
+	links reach.Reach
+
+	mu     sync.Mutex // held while the command asks for meetings
+	client *batchcmd.Client
+	stale  bool // the client has an old login or state
+	asked  bool
+	failed map[string]error // why a machine has got no order
+
+	person   atomic.Pointer[reach.Person] // see lasting.Attend
+	mayLogIn atomic.Bool                  // the person has agreed, and the plane has not answered yet
+
+	unusedMu sync.Mutex
+	unused   map[string]*operator.Meeting // asked for by this command, and not connected yet
+}
+
+// wantsMeeting reports whether the command meets a machine, instead of using its link.
+func wantsMeeting(ctx context.Context, c *factory.Call, m lookup.Machine) bool {
+	if cmdflags.MeetingOptionsOf(c.Call).ViaDepot {
+		return true
+	}
+	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
+		return false
+	}
+	chosen, err := c.Factory.MeetingDepot()
+	return err != nil || chosen != nil
+}
+
+// find is a fanout.Find. It trusts the plane's names no further than an order does.
+func (m *meeter) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, err := c.Factory.Plane()
+	if err != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
+		return m.links.Find(ctx, c, word)
+	}
+	if _, linked, _ := p.Links().Find(word, true); !linked {
+		named := slices.DeleteFunc(p.Meetings().All(), func(k *operator.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
+		if len(named) == 1 {
+			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
+		}
+	}
+	machine, err := m.links.Find(ctx, c, word)
+	if err != nil || machine.Link != nil || m.links.Behalf != nil {
+		return machine, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.openClient(c); err != nil {
+		return machine, err
+	}
+	return m.client.FindMachine(ctx, c, word)
+}
+
+// openClient sets m.client. The caller holds m.mu.
+func (m *meeter) openClient(c *factory.Call) error {
+	if m.client != nil && !m.stale {
+		return nil
+	}
+	client, err := batchcmd.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c.Call).SignKey)
+	if err != nil {
+		return err
+	}
+	if m.client != nil {
+		m.client.Close()
+	} else {
+		c.AtEnd(func() {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.withdrawUnused()
+			m.client.Close()
+		})
+	}
+	m.client = client
+	m.stale = false
+	return nil
+}
+
+var errNotInMux = errors.New("the mux asks for no meeting")
+
+// open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
+func (m *meeter) open(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
+	if !wantsMeeting(ctx, c, machine) {
+		t, err := m.openLink(ctx, c, machine)
+		if err != nil || !m.isLockedOut(ctx, c, machine, t) {
+			return t, err
+		}
+		t.Close()
+		c.Notef("fleet: SSH refuses your login at %s, so fleet meets %s at the depot", machine.Link.Host, machine.Label())
+	}
+	t, err := m.meetWithLogin(ctx, c, machine)
+	if err != nil {
+		return nil, err
+	}
+	return newLasting(m, t), nil
+}
+
+// meet connects at the stored meeting, or else at a new one.
+func (m *meeter) meet(ctx context.Context, c *factory.Call, machine lookup.Machine) (*target, error) {
+	p, err := c.Factory.Plane()
+	if err != nil {
+		return nil, err
+	}
+	for tries := 2; ; tries-- {
+		meeting := p.Meetings().Get(machine.ID)
+		if meeting == nil {
+			if meeting, err = m.requestMeeting(ctx, c, p, machine); err != nil {
+				return nil, err
+			}
+		}
+		t, err := m.connectAtDepot(ctx, c, p, machine, meeting)
+		m.unusedMu.Lock()
+		own := m.unused[machine.ID] != nil
+		if err == nil {
+			delete(m.unused, machine.ID)
+		}
+		m.unusedMu.Unlock()
+		// The machine ends a meeting that has waited too long for its turn in a list.
+		if err == nil || tries == 0 || !isEnded(err) || own && !errors.Is(err, errUnused) {
+			return t, err
+		}
+	}
+}
+
+// retryLoginAfter is how long commands at a terminal go straight to the depot after a refused login.
+const retryLoginAfter = 5 * time.Minute
+
+// isLockedOut reports whether a member at a terminal needs a meeting, because the link leads to a colleague's account.
+func (m *meeter) isLockedOut(ctx context.Context, c *factory.Call, machine lookup.Machine, t reach.Target) bool {
+	// The mux runs a command only over a connection that is open.
+	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
+		return false
+	}
+	p, err := c.Factory.Plane()
+	if err != nil || p.Team() == nil || p.Login().HasLimitedKey() {
+		return false
+	}
+	if _, err := meetingDepot(c); err != nil {
+		return false
+	}
+	isMeeting := p.Meetings().Get(machine.ID) != nil
+	return (isMeeting && p.Links().RefusedWithin(*machine.Link, retryLoginAfter)) || reach.TryLogin(ctx, t)
+}
+
+// requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.
+func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *operator.Plane, machine lookup.Machine) (*operator.Meeting, error) {
+	if m.links.Behalf != nil {
+		return nil, errNotInMux
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.failed[machine.ID]; err != nil {
+		return nil, err
+	}
+	chosen, err := meetingDepot(c)
+	if err != nil {
+		return nil, err
+	}
+	if p.Login().HasLimitedKey() && c.Interactive() { // a script gets the depot's own refusal
+		return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot connect to %s", machine.Label()).WithHint(operator.LimitedKeyHint)
+	}
+	if err := m.openClient(c); err != nil {
+		return nil, err
+	}
+	unlock, err := p.Meetings().Lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if meeting := p.Meetings().Get(machine.ID); meeting != nil {
+		return meeting, nil
+	}
+	machines := []lookup.Machine{machine}
+	if all := fanout.Selected(ctx); all != nil && !m.asked {
+		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool { return p.Meetings().Get(other.ID) != nil })
+	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
+		return nil, err
+	}
+	m.asked = true
+	m.submitInvitations(ctx, p, chosen, machines)
+	if meeting := p.Meetings().Get(machine.ID); m.failed[machine.ID] == nil && meeting != nil {
+		return meeting, nil
+	}
+	return nil, m.failureOf(machine)
+}
+
+func (m *meeter) failureOf(machine lookup.Machine) error {
+	if err := m.failed[machine.ID]; err != nil {
+		return err
+	}
+	return fmt.Errorf("cannot read the record of the meeting with %s", machine.Label())
+}
+
+// submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
+func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []lookup.Machine) {
+	results, err := m.client.Invite(ctx, chosen, machines)
+	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.Login().HasLimitedKey() {
+		err = fault.Of(err).WithHint(operator.LimitedKeyHint)
+	}
+	m.unusedMu.Lock()
+	defer m.unusedMu.Unlock()
+	for i, machine := range machines {
+		if err != nil {
+			m.failed[machine.ID] = err
+			continue
+		}
+		r := results[i]
+		if r.Meeting != nil {
+			m.unused[machine.ID] = r.Meeting
+		}
+		if r.Err == nil {
+			r.Err = p.Meetings().Keep(r.Meeting)
+		}
+		m.failed[machine.ID] = r.Err
+	}
+}
+
+func meetingDepot(c *factory.Call) (depot.Location, error) {
+	chosen, err := c.Factory.MeetingDepot()
+	switch {
+	case err != nil:
+		return depot.Location{}, err
+	case chosen == nil:
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a meeting needs the built-in depot, and none is chosen").WithHint("fleet help depot")
+	case chosen.Bucket != "":
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a bucket cannot hold a meeting; run depotd for meetings alone, and choose it with: fleet depot use URL --pin PIN --for-meetings")
+	}
+	return *chosen, nil
+}
+
+// announceWait tells a person how long the wait is. It returns an error for a machine that is away, before anything is signed.
+func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine lookup.Machine) error {
+	row, err := m.client.Client.Machine(ctx, machine.ID)
+	if err != nil {
+		return nil // a token may lack the scope; the order then shows the same
+	}
+	if row.Presence != wire.Present {
+		return errAway(machine, row.Presence)
+	}
+	if !command.IsTerminal(c.Stderr) || row.LastCheckAgeS == nil {
+		return nil
+	}
+	asking := "asking " + machine.Label()
+	if machine.Link == nil {
+		asking = "no link to " + machine.Label() + "; asking it"
+	}
+	m.notef(c, "%s to meet you at the depot (its next check is in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
+	return nil
+}
+
+// withdrawWithin limits how long a command that ends waits for the plane.
+const withdrawWithin = 5 * time.Second
+
+// withdrawUnused cancels the orders that still wait. A machine that has claimed its order ends the meeting by itself, and
+// until then the next command can use it.
+func (m *meeter) withdrawUnused() {
+	ctx, cancel := context.WithTimeout(context.Background(), withdrawWithin)
+	defer cancel()
+	m.unusedMu.Lock()
+	defer m.unusedMu.Unlock()
+	for _, meeting := range m.unused {
+		withdrawOrder(ctx, m.client.Plane, m.client.Client, meeting)
+	}
+}
+
+func withdrawOrder(ctx context.Context, p *operator.Plane, client *planeclient.Client, meeting *operator.Meeting) {
+	if _, err := client.CancelOrder(ctx, meeting.Machine, meeting.Order); err == nil {
+		p.Meetings().Drop(meeting)
+	}
+}
+
+// openLink is Open for a link. Its errors name the other way, if there is a depot.
+func (m *meeter) openLink(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
+	t, err := m.links.Open(ctx, c, machine)
+	if err != nil {
+		return nil, suggestViaDepot(c, err)
+	}
+	reach.Explain(t, func(err error) error { return suggestViaDepot(c, err) })
+	return t, nil
+}
+
+// suggestViaDepot adds --via-depot to the hint of an error that says that SSH does not reach a machine, or
+// does not let the person in.
+func suggestViaDepot(c *factory.Call, err error) error {
+	f := fault.Of(err)
+	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed {
+		return err
+	}
+	if p, unknown := c.Factory.Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
+		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
+			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
+	}
+	if chosen, _ := c.Factory.MeetingDepot(); chosen == nil {
+		return err
+	}
+	return f.WithHint("%s", strings.TrimSpace("to meet the machine at the depot, add --via-depot\n"+f.Hint))
+}

@@ -1,0 +1,309 @@
+package meet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+const (
+	// askPlaneAfter is how long a connection may take before the plane is asked what has become of the order.
+	askPlaneAfter = 500 * time.Millisecond
+	// comeWithin is how long a machine that has started its meeting has to come to the depot.
+	comeWithin = time.Minute
+	// explainAfter is how long a connection may take before fleet says that it cannot ask the plane. It gives up after
+	// withoutPlane, which leaves time for a second key exchange.
+	explainAfter = 2 * time.Second
+	withoutPlane = 15 * time.Second
+	// useEvery is how often a command uses its meeting, so that a forward without connections keeps it open.
+	useEvery = time.Minute
+)
+
+// target is a reach.Target at a meeting.
+type target struct {
+	reach.Target
+	meeter  *meeter
+	call    *factory.Call
+	plane   *operator.Plane
+	machine lookup.Machine
+	meeting *operator.Meeting
+
+	stop    context.CancelFunc
+	keeping sync.WaitGroup
+}
+
+// IsMeeting reports whether a target is at a meeting. Unlike a link, a meeting can end for good.
+func IsMeeting(t reach.Target) bool {
+	_, is := t.(*lasting)
+	return is
+}
+
+// connectAtDepot returns a target when the machine has answered at the depot.
+func (m *meeter) connectAtDepot(ctx context.Context, c *factory.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (*target, error) {
+	key, err := p.Machines().Key(machine.ID)
+	if err != nil {
+		return nil, err
+	}
+	route := proxy.FromEnv(c.Getenv)
+	pass := meeting.Pass
+	pass.HostKey = string(key)
+	pass.Proxy = route.URL.Reveal()
+	pass.NoProxy = route.NoProxy
+	inner, err := m.links.OpenMeeting(ctx, c, machine, &pass)
+	if err != nil {
+		return nil, err
+	}
+	t := &target{Target: inner, meeter: m, call: c, plane: p, machine: machine, meeting: meeting}
+	if err := t.connectWhileWatching(ctx, true, t.awaitMachine); err != nil {
+		inner.Close()
+		return nil, err
+	}
+	keep, stop := context.WithCancel(context.WithoutCancel(ctx))
+	t.stop = stop
+	t.keeping.Go(func() { t.keepOpen(keep) })
+	return t, nil
+}
+
+// awaitMachine connects, and tries again as long as only the machine is missing.
+func (t *target) awaitMachine(ctx context.Context) error {
+	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: 2 * time.Second}
+	for {
+		_, err := t.Target.Token(ctx, false)
+		if err == nil || fault.Of(err).Code != wire.CodeNotAtDepot || pauses.Wait(ctx) != nil {
+			return err
+		}
+	}
+}
+
+func (t *target) keepOpen(ctx context.Context) {
+	for backoff.Sleep(ctx, useEvery) {
+		client := agentclient.New(t.Target)
+		client.Identity(ctx) // the command reports what fails
+		client.Close()
+	}
+}
+
+// Dial implements reach.Target.
+func (t *target) Dial(ctx context.Context) (conn net.Conn, err error) {
+	err = t.connectWhileWatching(ctx, false, func(ctx context.Context) (err error) {
+		conn, err = t.Target.Dial(ctx)
+		return err
+	})
+	return conn, err
+}
+
+// Token implements reach.Target.
+func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
+	err = t.connectWhileWatching(ctx, false, func(ctx context.Context) (err error) {
+		token, err = t.Target.Token(ctx, renew)
+		return err
+	})
+	return token, err
+}
+
+// Close implements reach.Target. The meeting stays open for further commands.
+func (t *target) Close() error {
+	t.stop()
+	t.keeping.Wait()
+	return t.Target.Close()
+}
+
+// connectWhileWatching calls connect(), and ends it early if the plane says that the machine will not come. `first` says
+// that the command has not begun its work.
+func (t *target) connectWhileWatching(ctx context.Context, first bool, connect func(context.Context) error) error {
+	within, cancel := context.WithCancelCause(ctx)
+	var watch sync.WaitGroup
+	watch.Go(func() { cancel(t.watchOrder(within, first)) })
+	err := connect(within)
+	cause := context.Cause(within)
+	cancel(nil)
+	watch.Wait()
+	if err != nil && cause != nil && ctx.Err() == nil {
+		return cause
+	}
+	if err != nil && strings.HasPrefix(fault.Of(err).Code, "depot_") {
+		return cmp.Or(t.readOrderOnce(ctx, first, err), err)
+	}
+	return err
+}
+
+// readOrderOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
+// gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
+func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
+	if time.Now().After(t.meeting.Until) {
+		return t.endedError(errUnused)
+	}
+	p, client, err := t.call.Factory.Connect()
+	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
+		return err
+	} else if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
+	defer cancel()
+	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
+	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
+		return t.endedError(errors.New("the depot refuses you, and the plane no longer accepts your login"))
+	}
+	return t.reasonToGiveUp(o, err, first)
+}
+
+// watchOrder returns why the machine will not come, or nil when the context ends.
+func (t *target) watchOrder(ctx context.Context, first bool) error {
+	if !backoff.Sleep(ctx, askPlaneAfter) {
+		return nil
+	}
+	began := time.Now()
+	if began.After(t.meeting.Until) {
+		return t.endedError(errUnused)
+	}
+	deadline := began.Add(comeWithin)
+	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
+	var planeErr error
+	answered, explained := false, false
+	for within := withdrawWithin; time.Now().Before(deadline); within = withoutPlane {
+		var o wire.OrderRecord
+		o, planeErr = t.askPlane(ctx, within)
+		if planeErr == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
+			deadline = time.Now().Add(comeWithin)
+		}
+		if why := t.reasonToGiveUp(o, planeErr, first); why != nil {
+			return why
+		}
+		if !needsLogin(planeErr) && !reach.Unreachable(planeErr) {
+			answered = true
+			planeErr = nil
+		}
+		switch waited := askPlaneAfter + time.Since(began); {
+		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
+		case (first || t.meeter.person.Load() != nil) && t.meeter.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
+			return t.errWithoutPlane(planeErr)
+		case !explained:
+			explained = true
+			t.meeter.notef(t.call.Call, "%s", t.errWithoutPlane(planeErr))
+		}
+		if pauses.Wait(ctx) != nil {
+			return nil
+		}
+	}
+	if planeErr != nil {
+		return t.errWithoutPlane(planeErr)
+	}
+	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot within a minute", t.machine.Label())
+}
+
+// askPlane reads the meeting's order. It connects each time, because the person may have logged in meanwhile.
+func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.OrderRecord, error) {
+	p, client, err := t.call.Factory.Connect()
+	if err != nil {
+		return wire.OrderRecord{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
+	if err != nil && ctx.Err() != nil {
+		err = fault.New(fault.Unreachable, "plane_unreachable", "the plane %s does not answer", p.URL())
+	}
+	return o, err
+}
+
+func (t *target) errWithoutPlane(cause error) error {
+	f := fault.Of(cause)
+	return fault.New(f.Exit, f.Code, "%s, so fleet cannot call %s to the depot", f.Msg, t.machine.Label()).WithHint("%s", f.Hint)
+}
+
+// reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.
+func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error {
+	away := slices.IndexFunc(o.WaitsFor, func(reason string) bool {
+		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
+	})
+	switch {
+	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.meeter.person.Load() != nil):
+		t.plane.Meetings().Drop(t.meeting)
+		return t.endedError(ranOut{errors.New("the plane does not know its order")})
+	case err != nil:
+		return nil
+	case wire.OrderEnded(o.State):
+		t.plane.Meetings().Drop(t.meeting)
+		return t.explainEnd(o)
+	case away >= 0:
+		return errAway(t.machine, o.WaitsFor[away])
+	}
+	return nil
+}
+
+func errAway(m lookup.Machine, state string) error {
+	words := map[string]string{wire.Never: "has never checked in", wire.LifecycleStopped: "is stopped"}[state]
+	if words == "" {
+		words = "is absent"
+	}
+	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot come to a meeting", m.Label(), words).
+		WithHint("to leave it a command: fleet run %s -- CMD", command.Quote(m.Label()))
+}
+
+// ranOut is an end of a meeting that nobody has decided, so another meeting can follow.
+type ranOut struct{ error }
+
+var errUnused error = ranOut{errors.New("it was not used for five minutes, or has lasted eight hours")}
+
+// exitWords explains the exit codes of a meeting.
+var exitWords = map[int]string{
+	wire.ExitMeetingNoDepot:   "the machine cannot reach the depot",
+	wire.ExitMeetingPin:       "the machine reaches a server that does not match the depot's pin",
+	wire.ExitMeetingRefused:   "the depot refuses the machine",
+	wire.ExitMeetingUntrusted: "your key is no longer a full signer of the machine",
+	wire.ExitMeetingStopped:   "a person has stopped the agent or turned meetings off",
+}
+
+// explainEnd returns the error for a meeting whose order has ended.
+func (t *target) explainEnd(o wire.OrderRecord) error {
+	switch {
+	case o.Succeeded():
+		return t.endedError(errUnused)
+	case o.Code == wire.OrderMeetingsOff:
+		return t.endedError(errors.New("the machine's owner has turned meetings off"))
+	case o.Code == wire.OrderNotAllowed:
+		return t.endedError(errors.New("only a full signer can ask for a meeting"))
+	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
+		return t.endedError(errors.New("a person has cancelled it"))
+	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
+		return t.endedError(ranOut{errors.New("the machine has shut down or crashed")})
+	case o.State == wire.OrderExpired:
+		return t.endedError(ranOut{errors.New("the machine has not fetched its order in time")})
+	case o.Exit != nil && *o.Exit == wire.ExitMeetingNoDepot:
+		return t.endedError(ranOut{errors.New(exitWords[*o.Exit])})
+	case o.Exit != nil && exitWords[*o.Exit] != "":
+		return t.endedError(errors.New(exitWords[*o.Exit]))
+	}
+	if _, err := follow.Exit(o); err != nil {
+		f := fault.Of(err)
+		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
+	}
+	return t.endedError(errors.New("it has failed on the machine")).WithHint("%s",
+		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.meeting.Order))
+}
+
+func (t *target) endedError(why error) *fault.Error {
+	return fault.New(fault.Refused, wire.CodeMeetingEnded, "no meeting with %s: %w", t.machine.Label(), why)
+}
+
+func isEnded(err error) bool { return fault.Of(err).Code == wire.CodeMeetingEnded }

@@ -1,0 +1,56 @@
+package mux
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/system/place/workstation"
+)
+
+// OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
+// plugin directories, unless --no-mux is given.
+func OptionsOf(c *factory.Call) (Options, error) {
+	program, err := Executable()
+	if err != nil {
+		return Options{}, err
+	}
+	d := c.Factory.Dirs
+	dir, err := d.Runtime()
+	if err != nil {
+		return Options{}, err
+	}
+	state, err := d.State()
+	if err != nil {
+		return Options{}, err
+	}
+	o := Options{Program: program, Version: c.Version, Socket: workstation.MuxSocket(c.Getenv, dir, program),
+		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+	if d.Job != nil { // the shared connections belong to the account's owner
+		o.Private = true
+		o.Env = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
+		o.Socket = filepath.Join(dir, "mux-job.sock") // nothing listens there, so the job cannot stop the owner's mux
+	}
+	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
+	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
+	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")
+	if cmdflags.GlobalsOf(c.Call).Verbose {
+		o.Note = func(text string) { c.Notef("%s", text) }
+	}
+	return o, nil
+}
+
+// hasTerminal reports whether the process has a controlling terminal. Without one, for example under cron, a
+// command must not leave a background process behind.
+func hasTerminal() bool {
+	f, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
+	if err != nil {
+		return false
+	}
+	f.Close()
+	return true
+}

@@ -1,0 +1,176 @@
+// Package mux connects a command to machines through fleet-host, the process that owns the SSH
+// connections. fleet-host listens on a private UNIX socket. Usually all commands of a person share
+// one fleet-host, but a command can also start its own (see Open). This package contains the
+// protocol and the client. It does not import SSH.
+//
+// A client connects, sends a Hello, and reads Answers until a final one. After OpStream,
+// the connection is the byte stream to the agent's socket.
+//
+// fleet-host identifies a connection by the digest of its resolved SSH configuration. The
+// client resolves the configuration in its own environment, and sends it only if
+// fleet-host asks. A long-lived fleet-host therefore never uses an outdated ssh-agent or
+// file name.
+package mux
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+// Values of Hello.Op.
+const (
+	OpStream  = "stream"    // open a stream to the agent's API socket, and return an API token
+	OpCopy    = "copy"      // sent only by older clients, and always answered with CodeDeclined
+	OpToken   = "token"     // return an API token
+	OpControl = "control"   // start, stop or restart an agent that does not answer
+	OpStatus  = "status"    // list the open connections
+	OpStop    = "stop"      // shut down fleet-host
+	OpForget  = "forget"    // close the SSH connections to one plane's machines and drop their API tokens
+	OpRun     = quick.OpRun // run a command on behalf of the fleet launcher; see package quick
+)
+
+// CodeDeclined is the error code of the answer to OpCopy. It makes the client copy the data itself, over a stream.
+const CodeDeclined = "copy_declined"
+
+// MaxMessage is the maximum size of a message, in bytes.
+const MaxMessage = 256 << 10
+
+// Hello is a client's first message.
+type Hello struct {
+	Op      string `json:"op"`
+	Build   Build  `json:"build"`
+	Verbose bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.Note)
+	Hears   bool   `json:"hears,omitempty"`   // requests the error output of helper programs (Answer.Said)
+
+	// Command is the same random text in all requests of one command.
+	Command string `json:"command,omitempty"`
+
+	Key     string `json:"key,omitempty"`  // the digest of the resolved SSH configuration (see KeyOf)
+	Host    string `json:"host,omitempty"` // the SSH destination as the person typed it
+	Plane   string `json:"plane,omitempty"`
+	Machine string `json:"machine,omitempty"`
+	DataDir string `json:"data_dir,omitempty"`
+	Runtime string `json:"runtime_dir,omitempty"`
+	Renew   bool   `json:"renew,omitempty"` // with OpToken: get a new token, because the agent rejected the last one
+	Fresh   bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
+	Verb    string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
+
+	// Person is the name that the command claims for the agent's activity record.
+	Person string `json:"person,omitempty"`
+	// Sudo asks for root's agent. Password follows in a second request if sudo needs it, and fleet-host does not keep it.
+	Sudo     bool               `json:"sudo,omitempty"`
+	Password *wire.SudoPassword `json:"password,omitempty"`
+
+	// Meeting replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
+	Meeting *wire.MeetingPass `json:"meeting,omitempty"`
+
+	// Updates is the value of --updates. Artifacts names an additional directory to search for artifacts.
+	Updates   string `json:"updates,omitempty"`
+	Artifacts string `json:"artifacts,omitempty"`
+}
+
+// Answer is a reply from fleet-host. It is the final reply to a request unless "Note", "Said", "Need" or
+// "Superseded" is set.
+type Answer struct {
+	Note string `json:"note,omitempty"` // a diagnostic message, shown with -v
+	// Said holds the error output from a connection helper, such as a ProxyCommand.
+	Said []byte `json:"said,omitempty"`
+	// Need, if true, asks the client to send its resolved SSH configuration (sshconfig.Chain) next.
+	Need bool `json:"need,omitempty"`
+	// Superseded means that the client is newer than this fleet-host. The client has to start a new
+	// fleet-host. The old one exits when its other clients have finished.
+	Superseded bool `json:"superseded,omitempty"`
+
+	Error   *wire.CLIErrorDetail `json:"error,omitempty"`
+	Token   string               `json:"token,omitempty"`
+	Status  *wire.AgentStatus    `json:"status,omitempty"`
+	Warning string               `json:"warning,omitempty"`
+	Mux     *wire.Mux            `json:"mux,omitempty"`
+}
+
+// Build identifies the version of a fleet-host program.
+type Build struct {
+	Version string `json:"version"`
+	// Program is the modification time of the program file, in Unix nanoseconds. It tells apart builds whose
+	// versions do not.
+	Program int64 `json:"program"`
+}
+
+// KeyOf returns the digest of a resolved SSH configuration. The digest covers the host, port, user, keys,
+// ssh-agent and algorithms of each hop. Commands with the same digest share a connection.
+func KeyOf(c *sshconfig.Chain) (string, error) {
+	h := sha256.New()
+	enc := json.NewEncoder(h)
+	for _, hop := range c.Hops() {
+		if err := enc.Encode(hop); err != nil {
+			return "", err
+		}
+	}
+	return hex.EncodeToString(h.Sum(nil)), nil
+}
+
+// WriteMessage sends one message: a four-byte length, and then JSON.
+func WriteMessage(w io.Writer, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	if len(b) > MaxMessage {
+		return fmt.Errorf("message of %d bytes is too long", len(b))
+	}
+	_, err = w.Write(append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...))
+	return err
+}
+
+// ErrMalformed is wrapped by every error about an invalid message.
+var ErrMalformed = errors.New("malformed message")
+
+// ReadMessage reads exactly one message. It does not read ahead, because the bytes that follow may
+// belong to a stream.
+func ReadMessage(r io.Reader, v any) error {
+	b, err := ReadText(r, MaxMessage)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(b, v); err != nil {
+		return fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	return nil
+}
+
+// ReadText is like ReadMessage, but returns the raw message. "most" is the size limit in bytes.
+func ReadText(r io.Reader, most int) ([]byte, error) {
+	var size [4]byte
+	if _, err := io.ReadFull(r, size[:]); err != nil {
+		return nil, err
+	}
+	n := binary.BigEndian.Uint32(size[:])
+	if int64(n) > int64(most) {
+		return nil, fmt.Errorf("%w: %d bytes", ErrMalformed, n)
+	}
+	b := make([]byte, n)
+	_, err := io.ReadFull(r, b)
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	return b, err
+}
+
+// Exit converts an error to its wire form, as used in Answer.Error. Exit(nil) returns nil.
+func Exit(err error) *wire.CLIErrorDetail {
+	if err == nil {
+		return nil
+	}
+	f := fault.Of(err)
+	return &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.Exit}
+}

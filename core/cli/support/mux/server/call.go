@@ -1,0 +1,393 @@
+package server
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// maxEarly is how many bytes of output can be buffered before Begin. This amount fits into a pipe, so
+	// Begin never blocks on the client when it flushes the buffer.
+	maxEarly = 32 << 10
+	// maxCollected is how many bytes of output are buffered before they are flushed to the pipe.
+	maxCollected = 256 << 10
+	// frameRoom is the space reserved for a frame header in front of the collected output.
+	frameRoom = 9
+)
+
+// Call is a command that the mux runs for its client, the program fleet. Package quick describes
+// how the two programs work together.
+type Call struct {
+	*quick.Request
+	signals
+	server *Server
+	conn   net.Conn
+	pipe   *os.File
+	ready  chan struct{} // closed when the client has sent quick.Go
+	gone   chan struct{} // closed when the client has disconnected
+	input  chan []byte   // the input that the client has sent
+
+	mu     sync.Mutex // held while something is written to the pipe
+	begun  bool
+	early  []byte // frames buffered until Begin is called
+	ctx    context.Context
+	stream bool  // call Begin automatically when "early" is full (see Stream)
+	failed error // set when the client reports that it cannot write the output
+	fail   context.CancelCauseFunc
+	kind   byte   // the frame kind of the buffered output, such as quick.Stdout
+	frame  []byte // space for a frame header, followed by the collected output
+}
+
+// call runs a command on behalf of a client. If it returns without calling Call.Begin, the client falls back
+// to running the command itself.
+func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
+	socket, ok := conn.(*net.UnixConn)
+	if !ok || s.Run == nil || h.Build.Program != s.Build.Program {
+		return
+	}
+	conn.SetReadDeadline(time.Now().Add(messageTimeout))
+	pipe, err := mux.Take(socket)
+	if err != nil || pipe == nil {
+		return
+	}
+	defer pipe.Close()
+	text, err := mux.ReadText(conn, quick.MaxRequest)
+	if err != nil {
+		return
+	}
+	req, err := quick.ParseRequest(string(text))
+	if err != nil || !wire.IsSessionID(req.Session) {
+		return
+	}
+	conn.SetReadDeadline(time.Time{})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c := &Call{Request: req, server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
+		input: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
+	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
+	defer end()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer conn.Close()
+	wg.Go(func() {
+		c.read()
+		close(c.gone)
+		c.hangUp()
+		cancel()
+	})
+	exit, ok := s.runGuarded(ctx, c)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.begun && ok {
+		c.flush()
+		pipe.Write(quick.AppendFrame(nil, quick.Exit, int64(exit)))
+	}
+}
+
+// runGuarded calls Config.Run, and returns ok=false if Run panics. It logs the panic. The mux's other commands
+// keep running, and fleet-host takes over the one that panicked.
+func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
+	defer func() {
+		value := recover()
+		if value != nil && s.PanicLog != nil {
+			// The report omits the command line, which can hold secrets.
+			fmt.Fprintf(s.PanicLog, "%s fleet-host %s: panic in a command: %v\n\n%s\n",
+				time.Now().UTC().Format(time.RFC3339), s.Build.Version, value, debug.Stack())
+		}
+	}()
+	return s.Run(ctx, c), true
+}
+
+// read receives the client's frames and acts on them until the client disconnects.
+func (c *Call) read() {
+	began := false
+	for {
+		kind, n, err := quick.ReadFrame(c.conn)
+		switch {
+		case err != nil:
+			return
+		case kind == quick.Go && !began:
+			began = true
+			close(c.ready)
+		case kind == quick.Signal:
+			c.deliver(syscall.Signal(n))
+		case kind == quick.Failed:
+			c.unwritten(syscall.Errno(n))
+		case kind == quick.Input && n <= quick.MaxInput:
+			p := make([]byte, n)
+			if _, err := io.ReadFull(c.conn, p); err != nil {
+				return
+			}
+			select {
+			case c.input <- p:
+			default: // the client sent unrequested input
+				return
+			}
+		default:
+			return
+		}
+	}
+}
+
+// unwritten records that the client cannot write the output, and cancels the context that Begin
+// returned.
+func (c *Call) unwritten(no syscall.Errno) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.fail != nil && c.failed == nil {
+		c.failed = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
+		c.fail(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
+	}
+}
+
+// Begun reports whether Begin has succeeded.
+func (c *Call) Begun() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.begun
+}
+
+// Begin waits until the client is ready, announces the start of the session, and returns the session's ID and
+// context. "input" says whether the command reads standard input. If Begin fails, the command must not start
+// anything. If the client later cannot write the output, the context is canceled with agentclient.ErrOutput as
+// its cause.
+func (c *Call) Begin(ctx context.Context, input bool) (session string, within context.Context, err error) {
+	select {
+	case <-c.ready:
+	case <-c.gone:
+		return "", nil, net.ErrClosed
+	case <-ctx.Done():
+		return "", nil, ctx.Err()
+	}
+	answer := []byte{quick.Begin}
+	if input {
+		answer[0] = quick.BeginRead
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.begun {
+		return c.Session, ctx, nil
+	}
+	within, c.fail = context.WithCancelCause(ctx)
+	c.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
+	if _, err := c.conn.Write(answer); err != nil {
+		return "", nil, err
+	}
+	c.conn.SetWriteDeadline(time.Time{})
+	c.begun = true
+	if len(c.early) > 0 {
+		_, err = c.pipe.Write(c.early)
+	}
+	return c.Session, within, err
+}
+
+// Stream enables streaming of long output: Begin is called automatically once more than maxEarly bytes are
+// buffered. By default, exceeding that limit before Begin is a write error.
+func (c *Call) Stream() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stream = true
+}
+
+// Stderr returns the writer for the standard error of the session.
+func (c *Call) Stderr() io.Writer { return c.Writer(quick.Stderr) }
+
+// errDown means that the command has not begun and there is no SSH connection to the machine. The command is
+// then left to fleet-host, which can show messages to the person while it connects.
+var errDown = errors.New("there is no connection")
+
+// Do is the in-process equivalent of mux.Server.Do. h.Key must be the digest of the SSH configuration that
+// "route" returns (see mux.KeyOf).
+func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error) {
+	if h.Op != mux.OpStream && h.Op != mux.OpToken {
+		return nil, nil, fault.Usagef("unknown request %q", h.Op)
+	}
+	a := &requester{server: c.server, call: c, given: route, hello: h}
+	far, m, leave, err := a.reach(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if far == nil {
+		leave()
+		return nil, m, nil
+	}
+	return &ownStream{far, sync.OnceFunc(leave)}, m, nil
+}
+
+// Connected reports whether this process has an SSH connection to the given ssh_config host alias. This lets
+// the caller decline a command early, without resolving the alias.
+func (c *Call) Connected(alias string) bool {
+	c.server.mu.Lock()
+	conns := c.server.list()
+	c.server.mu.Unlock()
+	return slices.ContainsFunc(conns, func(w *sharedConn) bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return w.live() != nil && w.route != nil && w.route.Target.Alias == alias
+	})
+}
+
+// ownStream is a stream to an agent for a command that runs in this process.
+type ownStream struct {
+	net.Conn
+	leave func()
+}
+
+// CloseWrite shuts down the sending side of the stream.
+func (o *ownStream) CloseWrite() error { return closeWrite(o.Conn) }
+
+func (o *ownStream) Close() error {
+	defer o.leave()
+	return o.Conn.Close()
+}
+
+// Gap tells the client that the next n bytes of the session's output are missing, because the
+// machine has deleted them.
+func (c *Call) Gap(n int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.flush()
+	c.pipe.Write(quick.AppendFrame(nil, quick.Gap, n))
+}
+
+// Writer returns a writer for one of the client's streams: quick.Stdout, quick.Stderr or quick.Notice. Before
+// Begin, up to maxEarly bytes are buffered. If Begin is never called, this buffer is discarded, because
+// fleet-host reruns the command. After Begin, notices are written at once, and other output is buffered until
+// Flush is called or maxCollected is reached.
+func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
+
+// IfInput returns a writer for quick.IfInput.
+func (c *Call) IfInput() io.Writer { return c.Writer(quick.IfInput) }
+
+type writer struct {
+	call *Call
+	kind byte
+}
+
+// TerminalWidth returns the width of the client's terminal (see command.TerminalWidth).
+func (w writer) TerminalWidth() int {
+	if w.kind != quick.Stdout {
+		return 0
+	}
+	return w.call.Request.Width
+}
+
+// errNotBegun means that Begin has not succeeded, so the client must run the command itself.
+var errNotBegun = errors.New("the command has not begun")
+
+func (w writer) Write(p []byte) (int, error) {
+	c := w.call
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.begun && len(c.early)+frameRoom+len(p) > maxEarly {
+		if !c.stream {
+			return 0, errNotBegun
+		}
+		c.mu.Unlock()
+		_, _, err := c.Begin(c.ctx, false)
+		c.mu.Lock()
+		if err != nil {
+			return 0, err
+		}
+	}
+	if !c.begun {
+		c.early = append(quick.AppendFrame(c.early, w.kind, int64(len(p))), p...)
+		return len(p), nil
+	}
+	return len(p), c.put(w.kind, p)
+}
+
+// put adds p to the collected output. The caller holds c.mu.
+func (c *Call) put(kind byte, p []byte) error {
+	if c.failed != nil && kind != quick.Notice { // notices still go through, since one may report this very error
+		return c.failed
+	}
+	for len(p) > 0 {
+		if c.kind != kind || len(c.frame) == frameRoom+maxCollected {
+			if err := c.flush(); err != nil {
+				return err
+			}
+			c.kind = kind
+		}
+		n := min(len(p), frameRoom+maxCollected-len(c.frame))
+		c.frame = append(c.frame, p[:n]...)
+		p = p[n:]
+	}
+	if kind == quick.Notice || kind == quick.IfInput {
+		return c.flush()
+	}
+	return nil
+}
+
+// Flush writes the collected output to the pipe.
+func (c *Call) Flush() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.flush()
+}
+
+// flush is like Flush. The caller holds c.mu.
+func (c *Call) flush() error {
+	n := len(c.frame) - frameRoom
+	if n == 0 {
+		return nil
+	}
+	c.frame[0] = c.kind
+	binary.BigEndian.PutUint64(c.frame[1:], uint64(n))
+	_, err := c.pipe.Write(c.frame)
+	c.frame = c.frame[:frameRoom]
+	if err != nil {
+		return net.ErrClosed // not EPIPE, because EPIPE means that the client cannot write its output
+	}
+	return nil
+}
+
+// Input returns the client's standard input. Data is fetched on demand, so the client never reads ahead.
+func (c *Call) Input() io.Reader { return &input{call: c} }
+
+type input struct {
+	call *Call
+	left []byte
+	end  bool
+}
+
+func (i *input) Read(p []byte) (int, error) {
+	c := i.call
+	if len(i.left) == 0 && !i.end {
+		if !c.Begun() {
+			return 0, errNotBegun
+		}
+		if _, err := c.conn.Write([]byte{quick.Input}); err != nil {
+			return 0, agentclient.ErrDetached // not io.EOF, because the command must not take this for the end of its input
+		}
+		select {
+		case i.left = <-c.input:
+			i.end = len(i.left) == 0
+		case <-c.gone:
+			return 0, agentclient.ErrDetached
+		}
+	}
+	if i.end {
+		return 0, io.EOF
+	}
+	n := copy(p, i.left)
+	i.left = i.left[n:]
+	return n, nil
+}

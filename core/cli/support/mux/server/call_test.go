@@ -1,0 +1,347 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+)
+
+// caller stands for the program fleet. The test decides which frames it sends, and when.
+type caller struct {
+	*net.UnixConn
+	t    *testing.T
+	pipe *os.File
+}
+
+// call sends a command to a server that runs it with run().
+func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
+	t.Helper()
+	return callServer(t, Config{Run: run})
+}
+
+// connect starts a server and connects to it.
+func connect(t *testing.T, conf Config) net.Conn {
+	t.Helper()
+	conf.Build = mux.Build{Version: "1", Program: 7}
+	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		New(conf).Serve(ctx, l)
+	}()
+	t.Cleanup(func() { cancel(); <-ended })
+	conn, err := net.Dial("unix", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(time.Minute))
+	return conn
+}
+
+// callServer sends a command to a new server.
+func callServer(t *testing.T, conf Config) *caller {
+	t.Helper()
+	conn := connect(t, conf)
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	defer w.Close()
+	c := &caller{conn.(*net.UnixConn), t, r}
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpRun, Build: mux.Build{Program: 7}}); err != nil {
+		t.Fatal(err)
+	}
+	// Fd makes the pipe blocking. fleet sends a non-blocking one, so that the server can interrupt a write.
+	fd := int(w.Fd())
+	if err := unix.SetNonblock(fd, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := c.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil); err != nil {
+		t.Fatal(err)
+	}
+	request := strings.Join([]string{"s_abcdefghij", "/dir", "80", "2", "0", "fleet", "exec", "HOME=/home/x"}, "\x00")
+	if _, err := c.Write(append([]byte{0, 0, 0, byte(len(request))}, request...)); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func (c *caller) send(kind byte, n int64, text string) {
+	c.t.Helper()
+	if _, err := c.Write(append(quick.AppendFrame(nil, kind, n), text...)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// hears reads one byte from the socket.
+func (c *caller) hears(want byte) {
+	c.t.Helper()
+	b := make([]byte, 1)
+	if _, err := io.ReadFull(c, b); err != nil || b[0] != want {
+		c.t.Fatalf("%q %v, want %q", b, err, want)
+	}
+}
+
+// gets reads a frame with output from the pipe.
+func (c *caller) gets(kind byte, want string) {
+	c.t.Helper()
+	c.number(kind, int64(len(want)))
+	b := make([]byte, len(want))
+	if _, err := io.ReadFull(c.pipe, b); err != nil || string(b) != want {
+		c.t.Fatalf("%q %v, want %q", b, err, want)
+	}
+}
+
+func (c *caller) number(kind byte, want int64) {
+	c.t.Helper()
+	if k, n, err := quick.ReadFrame(c.pipe); err != nil || k != kind || n != want {
+		c.t.Fatalf("%q %d %v, want %q %d", k, n, err, kind, want)
+	}
+}
+
+func TestCallWritesOutputInOrder(t *testing.T) {
+	large := strings.Repeat("x", maxCollected+1)
+	c := call(t, func(ctx context.Context, c *Call) int {
+		if c.Getenv("HOME") != "/home/x" || c.Dir != "/dir" || len(c.Args) != 2 {
+			t.Errorf("%+v", c.Request)
+		}
+		io.WriteString(c.Writer(quick.Notice), "early")
+		if _, err := c.Writer(quick.Stdout).Write(make([]byte, maxEarly)); err == nil || c.Begun() {
+			t.Error("much output was accepted before Begin")
+		}
+		if session, _, err := c.Begin(ctx, false); err != nil || session != "s_abcdefghij" || !c.Begun() {
+			t.Error(session, err)
+		}
+		out := c.Writer(quick.Stdout)
+		io.WriteString(out, "one ")
+		io.WriteString(out, "two")
+		io.WriteString(c.Stderr(), "three")
+		c.Gap(258)
+		io.WriteString(out, large)
+		return 300
+	})
+	c.send(quick.Go, 0, "")
+	c.hears(quick.Begin)
+	c.gets(quick.Notice, "early")
+	c.gets(quick.Stdout, "one two")
+	c.gets(quick.Stderr, "three")
+	c.number(quick.Gap, 258)
+	c.gets(quick.Stdout, large[:maxCollected])
+	c.gets(quick.Stdout, "x")
+	c.number(quick.Exit, 300)
+}
+
+func TestCallWithoutBeginSendsNothing(t *testing.T) {
+	c := call(t, func(context.Context, *Call) int { return 5 })
+	if b, err := io.ReadAll(c); len(b) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("%q %v", b, err)
+	}
+	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil {
+		t.Errorf("%q %v", b, err)
+	}
+}
+
+func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
+	large := strings.Repeat("x", maxEarly)
+	c := call(t, func(ctx context.Context, c *Call) int {
+		c.Stream()
+		out := c.Writer(quick.Stdout)
+		io.WriteString(out, "first")
+		if command.TerminalWidth(out) != 80 || c.Begun() {
+			t.Error(command.TerminalWidth(out), c.Begun())
+		}
+		if _, err := io.WriteString(out, large); err != nil || !c.Begun() {
+			t.Error(err)
+		}
+		if _, _, err := c.Begin(ctx, false); err != nil {
+			t.Error(err)
+		}
+		return 0
+	})
+	c.send(quick.Go, 0, "")
+	c.hears(quick.Begin)
+	c.gets(quick.Stdout, "first")
+	c.gets(quick.Stdout, large)
+	c.number(quick.Exit, 0)
+}
+
+func TestPanicEndsOnlyItsCommand(t *testing.T) {
+	c := call(t, func(ctx context.Context, c *Call) int {
+		if _, _, err := c.Begin(ctx, false); err != nil {
+			t.Error(err)
+		}
+		panic("a fault in a command")
+	})
+	c.send(quick.Go, 0, "")
+	c.hears(quick.Begin)
+	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil { // there must be no frame with an exit code, so that fleet-host continues the command
+		t.Errorf("%q %v", b, err)
+	}
+}
+
+func TestPanicIsLogged(t *testing.T) {
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	c := callServer(t, Config{PanicLog: log, Run: func(context.Context, *Call) int { panic("a fault in a command") }})
+	io.ReadAll(c.pipe) // the server closes the pipe after it has logged the panic
+	report, err := os.ReadFile(log.Name())
+	if err != nil || !bytes.Contains(report, []byte("a fault in a command")) || !bytes.Contains(report, []byte("call_test.go")) {
+		t.Errorf("the log lacks the value or the stack: %v\n%s", err, report)
+	}
+}
+
+// Released clients ask for a copy first, and copy the data themselves only after this error code.
+func TestCopyOfOlderClientIsDeclined(t *testing.T) {
+	conn := connect(t, Config{})
+	if err := mux.WriteMessage(conn, mux.Hello{Op: "copy"}); err != nil {
+		t.Fatal(err)
+	}
+	var answer mux.Answer
+	if err := mux.ReadMessage(conn, &answer); err != nil || answer.Error == nil || answer.Error.Code != "copy_declined" {
+		t.Errorf("%+v, %v", answer, err)
+	}
+}
+
+func TestBeginFailsAfterClientDisconnects(t *testing.T) {
+	begun := make(chan error, 1)
+	c := call(t, func(ctx context.Context, c *Call) int {
+		_, _, err := c.Begin(ctx, false)
+		begun <- err
+		return 0
+	})
+	c.Close()
+	if err := <-begun; err == nil {
+		t.Error("it was begun")
+	}
+}
+
+func TestFailedWriteOfClientEndsContext(t *testing.T) {
+	c := call(t, func(ctx context.Context, c *Call) int {
+		_, within, err := c.Begin(ctx, false)
+		if err != nil {
+			t.Error(err)
+			return 1
+		}
+		<-within.Done()
+		if err := context.Cause(within); !errors.Is(err, agentclient.ErrOutput) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
+			t.Error(err)
+		}
+		if _, err := io.WriteString(c.Stderr(), "more"); !errors.Is(err, syscall.ENOSPC) {
+			t.Error(err)
+		}
+		io.WriteString(c.Writer(quick.Notice), "full")
+		return 1
+	})
+	c.send(quick.Go, 0, "")
+	c.hears(quick.Begin)
+	c.send(quick.Failed, int64(syscall.ENOSPC), "")
+	c.gets(quick.Notice, "full")
+	c.number(quick.Exit, 1)
+}
+
+func TestInputIsRequestedWhenItIsRead(t *testing.T) {
+	c := call(t, func(ctx context.Context, c *Call) int {
+		in := c.Input()
+		if _, err := in.Read(make([]byte, 1)); err == nil {
+			t.Error("input was read before Begin")
+		}
+		if _, _, err := c.Begin(ctx, true); err != nil {
+			t.Error(err)
+		}
+		if b, err := io.ReadAll(in); err != nil || string(b) != "one two" {
+			t.Errorf("%q %v", b, err)
+		}
+		if _, err := c.Input().Read(make([]byte, 1)); !errors.Is(err, agentclient.ErrDetached) {
+			t.Errorf("%v: the loss of the client must not look like the end of the input", err)
+		}
+		return 0
+	})
+	c.send(quick.Go, 0, "")
+	c.hears(quick.BeginRead)
+	for _, text := range []string{"one ", "two", ""} {
+		c.hears(quick.Input)
+		c.send(quick.Input, int64(len(text)), text)
+	}
+	c.hears(quick.Input)
+	c.Close()
+}
+
+func TestSignalsReachCommand(t *testing.T) {
+	got, begun := make(chan os.Signal, 4), make(chan struct{})
+	c := call(t, func(ctx context.Context, c *Call) int {
+		if _, _, err := c.Begin(ctx, false); err != nil {
+			t.Error(err)
+		}
+		<-begun // the client has sent its signals by now; the server must keep them until Notify is called
+		defer c.Notify(got, syscall.SIGTERM)()
+		<-ctx.Done()
+		if _, err := c.Writer(quick.Stdout).Write(bytes.Repeat([]byte("x"), maxCollected+1)); err == nil || errors.Is(err, syscall.EPIPE) {
+			t.Errorf("%v: the loss of the client must not look like a closed pipe", err)
+		}
+		late := make(chan os.Signal, 1)
+		defer c.Notify(late, syscall.SIGINT)()
+		got <- <-late
+		return 0
+	})
+	c.send(quick.Go, 0, "")
+	c.hears(quick.Begin)
+	c.send(quick.Signal, int64(syscall.SIGINT), "")
+	c.send(quick.Signal, int64(syscall.SIGTERM), "")
+	close(begun)
+	if s := <-got; s != syscall.SIGTERM {
+		t.Error(s)
+	}
+	c.Close()
+	for range 2 {
+		if s := <-got; s != syscall.SIGHUP {
+			t.Error(s)
+		}
+	}
+}
+
+func TestInvalidFramesCloseConnection(t *testing.T) {
+	for name, send := range map[string]func(*caller){
+		"unknown":          func(c *caller) { c.send('?', 0, "") },
+		"Go twice":         func(c *caller) { c.send(quick.Go, 0, ""); c.send(quick.Go, 0, "") },
+		"negative":         func(c *caller) { c.send(quick.Signal, -1, "") },
+		"too much input":   func(c *caller) { c.send(quick.Input, quick.MaxInput+1, "") },
+		"input not wanted": func(c *caller) { c.send(quick.Input, 0, ""); c.send(quick.Input, 0, "") },
+	} {
+		ended := make(chan struct{})
+		c := call(t, func(ctx context.Context, c *Call) int {
+			<-ctx.Done()
+			close(ended)
+			return 0
+		})
+		send(c)
+		select {
+		case <-ended:
+		case <-time.After(time.Minute):
+			t.Errorf("%s: the connection is still open", name)
+		}
+	}
+}

@@ -1,0 +1,290 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+type dialer func(context.Context, *sshconfig.Chain, func(string, ...any), io.Writer) (*ssh.Conn, error)
+
+// serving starts a server with the given dialer. connect() connects a client to it.
+func serving(t *testing.T, dial dialer, wrap func(net.Listener) net.Listener) (s *Server, connect func() net.Conn) {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "ms")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	path := filepath.Join(dir, "s")
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if wrap != nil {
+		l = wrap(l)
+	}
+	s = New(Config{Dial: dial})
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- s.Serve(ctx, l) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	return s, func() net.Conn {
+		t.Helper()
+		c, err := net.Dial("unix", path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		c.SetDeadline(time.Now().Add(30 * time.Second))
+		return c
+	}
+}
+
+// ask sends a request. If needed is true, it also sends the route after the server has
+// asked for it.
+func ask(t *testing.T, c net.Conn, needed bool) {
+	t.Helper()
+	route := &sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}}
+	key, err := mux.KeyOf(route)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key, Hears: true}); err != nil {
+		t.Fatal(err)
+	}
+	if !needed {
+		return
+	}
+	var a mux.Answer
+	if err := mux.ReadMessage(c, &a); err != nil || !a.Need {
+		t.Fatalf("%+v %v", a, err)
+	}
+	if err := mux.WriteMessage(c, route); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// askDeaf sends the same request as ask, but for a client that does not want Answer.Said.
+func askDeaf(t *testing.T, c net.Conn) {
+	t.Helper()
+	key, err := mux.KeyOf(&sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func refusal(t *testing.T, c net.Conn) string {
+	t.Helper()
+	var a mux.Answer
+	if err := mux.ReadMessage(c, &a); err != nil || a.Error == nil {
+		t.Fatalf("%+v %v", a, err)
+	}
+	return a.Error.Message
+}
+
+func TestCanceledDialIsNotShared(t *testing.T) { // R32
+	var dials atomic.Int32
+	begun, ended, release := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	_, connect := serving(t, func(ctx context.Context, _ *sshconfig.Chain, _ func(string, ...any), _ io.Writer) (*ssh.Conn, error) {
+		if dials.Add(1) > 1 {
+			return nil, errors.New("the second dial")
+		}
+		close(begun)
+		<-ctx.Done()
+		close(ended)
+		<-release
+		return nil, ctx.Err()
+	}, nil)
+	first := connect()
+	ask(t, first, true)
+	<-begun
+	first.Close()
+	<-ended
+	second := connect()
+	ask(t, second, false)
+	if msg := refusal(t, second); !strings.Contains(msg, "the second dial") {
+		t.Errorf("%q", msg)
+	}
+	close(release)
+}
+
+// A logout cancels a dial. The waiting client gets the reason.
+func TestDroppedDialReturnsReason(t *testing.T) { // R32
+	begun := make(chan struct{})
+	s, connect := serving(t, func(ctx context.Context, _ *sshconfig.Chain, _ func(string, ...any), _ io.Writer) (*ssh.Conn, error) {
+		close(begun)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}, nil)
+	c := connect()
+	ask(t, c, true)
+	<-begun
+	s.mu.Lock()
+	conns := s.list()
+	s.mu.Unlock()
+	for _, w := range conns {
+		w.drop("the login session at the plane ended")
+	}
+	if msg := refusal(t, c); !strings.Contains(msg, "the login session at the plane ended") {
+		t.Errorf("%q", msg)
+	}
+}
+
+// Every client that waits for a dial gets all output of the programs that make the connection.
+func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
+	said, second := make(chan struct{}), make(chan struct{})
+	s, connect := serving(t, func(_ context.Context, _ *sshconfig.Chain, _ func(string, ...any), output io.Writer) (*ssh.Conn, error) {
+		io.WriteString(output, "early ")
+		close(said)
+		<-second
+		io.WriteString(output, "late\n")
+		return nil, errors.New("no way")
+	}, nil)
+	hears := func(c net.Conn) string {
+		var text string
+		for {
+			var a mux.Answer
+			if err := mux.ReadMessage(c, &a); err != nil {
+				t.Fatal(err)
+			}
+			if a.Error != nil {
+				return text + a.Error.Message
+			}
+			if a.Said == nil {
+				t.Fatalf("%+v", a)
+			}
+			text += string(a.Said)
+		}
+	}
+	first := connect()
+	ask(t, first, true)
+	<-said
+	late, older := connect(), connect()
+	ask(t, late, false)
+	askDeaf(t, older)
+	for deadline := time.Now().Add(30 * time.Second); waiting(s) < 3; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%d wait", waiting(s))
+		}
+	}
+	close(second)
+	if got := hears(late); got != "early late\nno way" {
+		t.Errorf("%q", got)
+	}
+	if got := hears(first); got != "early late\nno way" {
+		t.Errorf("%q", got)
+	}
+	if msg := refusal(t, older); msg != "no way" { // an older fleet does not know Answer.Said, so it gets only the error
+		t.Errorf("%q", msg)
+	}
+}
+
+// waiting returns how many clients wait for a dial.
+func waiting(s *Server) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, w := range s.conns {
+		w.mu.Lock()
+		if w.attempt != nil {
+			n += w.attempt.waiting
+		}
+		w.mu.Unlock()
+	}
+	return n
+}
+
+func TestSpeechIsLimited(t *testing.T) {
+	s := newDialOutput()
+	s.Write(bytes.Repeat([]byte("a"), maxDialOutput))
+	_, at, more := s.after(0)
+	s.markDialed()
+	s.Write([]byte("bc"))
+	<-more
+	if text, _, _ := s.after(at); string(text) != "bc" || len(s.text) != maxDialOutput {
+		t.Errorf("%q of %d", text, len(s.text))
+	}
+	if text, _, _ := s.after(0); len(text) != maxDialOutput || !bytes.HasSuffix(text, []byte("abc")) {
+		t.Errorf("%d bytes", len(text))
+	}
+	if got := s.afterDial(); string(got) != "bc" {
+		t.Errorf("%q", got)
+	}
+}
+
+// exhausted fails the first calls of Accept because no file descriptors are left.
+type exhausted struct {
+	net.Listener
+	left atomic.Int32
+}
+
+func (l *exhausted) Accept() (net.Conn, error) {
+	if l.left.Add(-1) >= 0 {
+		return nil, &net.OpError{Op: "accept", Err: os.NewSyscallError("accept4", syscall.EMFILE)}
+	}
+	return l.Listener.Accept()
+}
+
+func TestServerSurvivesLackOfDescriptors(t *testing.T) {
+	_, connect := serving(t, nil, func(l net.Listener) net.Listener {
+		e := &exhausted{Listener: l}
+		e.left.Store(3)
+		return e
+	})
+	c := connect()
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpStatus}); err != nil {
+		t.Fatal(err)
+	}
+	var a mux.Answer
+	if err := mux.ReadMessage(c, &a); err != nil || a.Mux == nil {
+		t.Errorf("%+v %v", a, err)
+	}
+}
+
+func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
+	s := New(Config{})
+	s.maxConns = 3
+	open := func(key string) *sharedConn {
+		t.Helper()
+		w, err := s.sharedConn(mux.Hello{Key: key})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return w
+	}
+	open("in use")
+	open("old").leave()
+	s.conns["old"].used = time.Now().Add(-time.Minute)
+	open("recent").leave()
+	open("new")
+	if got := slices.Sorted(maps.Keys(s.conns)); !slices.Equal(got, []string{"in use", "new", "recent"}) {
+		t.Errorf("the server keeps %q", got)
+	}
+	open("recent")
+	if _, err := s.sharedConn(mux.Hello{Key: "more"}); err == nil {
+		t.Error("the server closed a connection that is in use")
+	}
+}

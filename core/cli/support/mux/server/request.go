@@ -1,0 +1,318 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// requester is one client of the server, together with its request.
+type requester struct {
+	server *Server
+	conn   net.Conn  // the client's connection, or nil for an in-process request (see Call.Do)
+	call   *Call     // the calling command, for an in-process request
+	given  mux.Route // returns the route for an in-process request
+	hello  mux.Hello
+
+	mu   sync.Mutex // held while writing
+	done bool       // the final Answer was sent
+}
+
+// answer sends the final Answer. From then on, the connection carries only stream data.
+func (a *requester) answer(m mux.Answer) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.done = true
+	return a.write(m)
+}
+
+// write sends a message within messageTimeout. The caller holds a.mu.
+func (a *requester) write(m mux.Answer) error {
+	a.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
+	defer a.conn.SetWriteDeadline(time.Time{})
+	return mux.WriteMessage(a.conn, m)
+}
+
+// note sends a message for -v, if the client wants it and is still waiting.
+func (a *requester) note(format string, args ...any) {
+	if a.conn == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.hello.Verbose && !a.done {
+		a.write(mux.Answer{Note: fmt.Sprintf(format, args...)})
+	}
+}
+
+// await waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.
+func (a *requester) await(ctx context.Context, t *attempt) error {
+	sent := int64(0)
+	for {
+		text, next, more := t.output.after(sent)
+		sent = next
+		a.sendOutput(text)
+		if len(text) > 0 {
+			continue
+		}
+		select {
+		case <-more:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-t.done:
+			text, _, _ := t.output.after(sent)
+			a.sendOutput(text)
+			return t.err
+		}
+	}
+}
+
+// sendOutput forwards a connection helper's output to the client.
+func (a *requester) sendOutput(text []byte) {
+	if a.conn == nil {
+		a.call.Writer(quick.Notice).Write(text)
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.hello.Hears && !a.done && len(text) > 0 {
+		a.write(mux.Answer{Said: text})
+	}
+}
+
+// route asks the client for its route, which is the resolved SSH configuration of the host.
+func (a *requester) route() (*sshconfig.Chain, error) {
+	if a.conn == nil {
+		return a.given(), nil
+	}
+	a.mu.Lock()
+	err := a.write(mux.Answer{Need: true})
+	a.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	a.conn.SetReadDeadline(time.Now().Add(messageTimeout))
+	defer a.conn.SetReadDeadline(time.Time{})
+	var c sshconfig.Chain
+	if err := mux.ReadMessage(a.conn, &c); err != nil {
+		return nil, fmt.Errorf("cannot read the SSH configuration from the client: %w", err)
+	}
+	key, err := mux.KeyOf(&c)
+	if err == nil && (c.Target == nil || key != a.hello.Key) {
+		err = fault.Usagef("the SSH configuration does not match the digest in the request")
+	}
+	return &c, err
+}
+
+// watch returns a context that ends when the client disconnects. It reads from the connection, so
+// it works only while the client sends nothing. The caller must call stop() before it reads from
+// the client again.
+func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) {
+	if a.conn == nil {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	go func() { // this goroutine ends when stop() sets a deadline in the past, or when the client disconnects
+		defer close(ended)
+		var b [1]byte
+		_, err := a.conn.Read(b[:])
+		var timeout net.Error
+		if !errors.As(err, &timeout) || !timeout.Timeout() {
+			cancel()
+		}
+	}()
+	return ctx, func() {
+		a.conn.SetReadDeadline(time.Unix(1, 0))
+		<-ended
+		a.conn.SetReadDeadline(time.Time{})
+		cancel()
+	}
+}
+
+// open returns the agent that the client asked for, connecting first if necessary.
+func (a *requester) open(ctx context.Context, w *sharedConn) (*agent, error) {
+	conn, err := a.server.up(ctx, w, a)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.passSudo(ctx, conn); err != nil {
+		return nil, err
+	}
+	return a.server.agent(w, conn, a.hello, a.note), nil
+}
+
+// passSudo takes the connection through sudo, if the client asks for root's agent.
+func (a *requester) passSudo(ctx context.Context, conn *ssh.Conn) error {
+	if !a.hello.Sudo {
+		return nil
+	}
+	if a.call != nil && !a.call.Begun() && !conn.ThroughSudo() { // only the client itself can ask for a password
+		return errDown
+	}
+	if err := conn.BecomeRoot(ctx, a.hello.Password); err != nil {
+		return err
+	}
+	return conn.StartGateway(ctx, place.Dirs{Data: a.hello.DataDir, Runtime: a.hello.Runtime})
+}
+
+// stream serves OpStream and OpToken.
+func (a *requester) stream(ctx context.Context) {
+	far, m, leave, err := a.reach(ctx)
+	if err != nil {
+		a.answer(mux.Answer{Error: mux.Exit(err)})
+		return
+	}
+	defer leave()
+	if far == nil {
+		a.answer(*m)
+		return
+	}
+	defer far.Close()
+	if a.answer(*m) == nil {
+		socket.Splice(a.conn, far)
+	}
+}
+
+// reach returns a token and, for OpStream, a stream to the agent. The caller must call leave() when
+// it no longer uses the SSH connection.
+func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, leave func(), err error) {
+	w, err := a.server.sharedConn(a.hello)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	m = &mux.Answer{}
+	err = a.onAgent(ctx, w, func(g *agent) error {
+		tok, warning, err := g.tokenOf(ctx, a.hello.Renew)
+		m.Token, m.Warning = tok.Reveal(), warning
+		if err == nil && a.hello.Op == mux.OpStream {
+			if far, err = g.dial(ctx, a.hello.Fresh); err == nil {
+				far = &watchedStream{Conn: far, agent: g, client: a}
+			}
+		}
+		return err
+	})
+	if err != nil {
+		w.leave()
+		return nil, nil, nil, err
+	}
+	return far, m, w.leave, nil
+}
+
+// onAgent calls do() with the agent. If the SSH connection ends meanwhile, onAgent reconnects and
+// calls do() once more. do() must therefore not send requests that cannot be repeated.
+func (a *requester) onAgent(ctx context.Context, w *sharedConn, do func(*agent) error) error {
+	if password := a.hello.Password; password != nil {
+		defer clear(password.Text)
+	}
+	for try := 0; ; try++ {
+		g, err := a.open(ctx, w)
+		if err != nil {
+			return err
+		}
+		err = do(g)
+		if err == nil || try > 0 || !gone(g.conn) {
+			return err
+		}
+	}
+}
+
+// gone reports whether a connection has ended.
+func gone(c *ssh.Conn) bool {
+	select {
+	case <-c.Done():
+		return true
+	case <-time.After(200 * time.Millisecond):
+		return false
+	}
+}
+
+// control runs `agentd start` or `agentd stop` on the machine. Clients send "restart" only if the agent does not
+// answer, so that request also runs `agentd start`, without stopping the agent first. Unlike "start", it does not
+// start an agent that was stopped deliberately.
+func (a *requester) control(ctx context.Context) {
+	st, err := a.controlled(ctx)
+	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})
+}
+
+// controlScript starts or stops the agent. It is safe to repeat.
+const controlScript = `
+[ -x "$1/current/agentd" ] || exit 94
+export ` + wire.ClaimedPersonVariable + `="$3"
+if [ "$2" = restart ]; then
+  "$1/current/agentd" start --unless-stopped --data "$1" --json
+  r=$?
+  [ "$r" = 2 ] || exit "$r"
+  [ -e "$1/latch" ] && exit 95 # an agentd that knows no such flag
+  set -- "$1" start
+fi
+exec "$1/current/agentd" "$2" --data "$1" --json`
+
+func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
+	h := a.hello
+	if h.Verb != "start" && h.Verb != "stop" && h.Verb != "restart" {
+		return nil, fault.Usagef("unknown verb %q", h.Verb)
+	}
+	w, err := a.server.sharedConn(h)
+	if err != nil {
+		return nil, err
+	}
+	defer w.leave()
+	var conn *ssh.Conn
+	var r *hostshell.Result
+	err = a.onAgent(ctx, w, func(g *agent) (err error) {
+		conn = g.conn
+		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.Verb, h.Person}, Body: controlScript})
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	switch r.Exit {
+	case 0:
+	case 94:
+		return nil, fault.New(fault.NotFound, "not_installed", "no agent is installed at %s", h.Host).WithHint("fleet install %s", command.Quote(h.Host))
+	case 95:
+		return nil, ssh.AgentStopped(conn, h.Machine)
+	default:
+		return nil, remoteError(r)
+	}
+	var st wire.AgentStatus
+	if err := json.Unmarshal(r.Stdout, &st); err != nil {
+		return nil, fmt.Errorf("cannot read the output of agentd %s: %w", h.Verb, err)
+	}
+	return &st, nil
+}
+
+// remoteError extracts agentd's JSON error from the result, falling back to the raw standard error. The last
+// JSON error wins, because controlScript runs agentd a second time if an older version rejects a flag.
+func remoteError(r *hostshell.Result) error {
+	err := fault.New(fault.Failure, fault.CodeFailure, "%w", r.Err())
+	for line := range strings.Lines(r.Stderr) {
+		var doc wire.CLIError
+		if json.Unmarshal([]byte(line), &doc) == nil && doc.Schema == wire.SchemaError {
+			e := doc.Error
+			if e.Exit < fault.Failure || e.Exit > fault.Refused {
+				e.Exit = fault.Failure // do not accept exit code 0 from the machine, because the error would look like a success
+			}
+			err = &fault.Error{Code: e.Code, Exit: e.Exit, Msg: e.Message, Hint: fault.SuggestedBy("the machine", e.Hint)}
+		}
+	}
+	return err
+}

@@ -1,0 +1,309 @@
+// Package server is the part of fleet-host that owns SSH connections and serves the
+// clients of package mux.
+//
+// The package guarantees the following:
+//
+//   - There is one connection for each route (mux.KeyOf). The first command that needs it
+//     dials. Commands that need it meanwhile wait for the same dial and share its result,
+//     even a failure. The dial ends early only when nobody waits for it any more.
+//   - If a connection ends, the next command dials again. One dial therefore reconnects
+//     all commands that used the connection. If a connection is silent for a second after a
+//     command has begun, the server dials a second one (see standby.go).
+//   - Before the first stream to a machine, the server performs the three-way match: the
+//     account that SSH authenticated, the pinned host key, and the plane's record for the
+//     agent's credential (R5). It repeats the match when it gets a new token, and in the
+//     background when the last match is a minute old.
+//   - At its limit of connections, the server closes the one that has been unused for the longest time.
+//   - Tokens are kept in memory only, and are dropped with their connection (R31).
+//   - The server closes a connection if its pins change or if the person logs out.
+//   - Every wait has a deadline, and every buffer and list has a maximum size.
+//
+// # Life of the mux
+//
+//   - Same result. The mux declines a command if a variable that libraries read, such as `TZ` or `HTTPS_PROXY`, has
+//     another value in the calling shell than in the mux. It also declines if `--env-file` or `--token-file` is not a
+//     regular file.
+//   - Start. A command tries to connect, takes a lock, tries again, starts the mux, and waits until it is ready.
+//     Without a terminal, for example under cron, a command uses a running mux but starts none.
+//   - Upgrade. The first message contains the version and the time of the program's file, which counts only between
+//     equal versions. If the client is newer, the old mux removes its socket, finishes its work and exits. It also
+//     exits after ten idle minutes. The mux runs commands only for a `fleet` of the same installation and version.
+//   - Dialing. On a new connection, fleet opens the first streams to agentd at the same time. It gets the token and the
+//     identity for the three-way match in one round trip.
+//   - Streams. After the mux accepts a request, the client's connection becomes the stream to agentd. Up to two spare
+//     streams per machine stay open. After a 401, the mux creates a new token once.
+//   - Peers. Both ends of the socket check the account of the other process before they send anything.
+//   - Jump hosts. Before a new connection uses an idle login at a jump host, fleet tests that login. After two seconds
+//     of silence, it logs in again.
+//
+// The package does not know how to dial a host, which keys are pinned, or where its
+// socket is. It gets these from Config.
+package server
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// Config holds a Server's dependencies and settings.
+type Config struct {
+	// Dial connects to a destination whose host key is pinned. It calls note() with messages for -v. Helpers
+	// such as a ProxyCommand write their standard error to "output", which the person sees even without -v.
+	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
+	// Meet connects to a machine that waits at a depot.
+	Meet func(ctx context.Context, pass *wire.MeetingPass) (*ssh.Conn, error)
+	// Trusted reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
+	// The server passes it to the next call as "seen", so that unchanged pins need not be checked again.
+	Trusted func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
+	// Run runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
+	Run func(ctx context.Context, c *Call) (exit int)
+	// PanicLog receives a report of each panic in Run. It can be nil.
+	PanicLog io.Writer
+	// Upkeep installs automatic updates. It is started in the background once per machine and connection,
+	// after the machine's identity has been verified. It can be nil.
+	Upkeep func(ctx context.Context, m Upkept)
+	// Matched is called in the background each time a machine's identity is verified (R5). It can be nil.
+	Matched func(h mux.Hello, id wire.Identity)
+	// Outcome is called with the result of every dial. It can be nil.
+	Outcome func(h mux.Hello, err error)
+
+	Build  mux.Build
+	Status wire.Mux // the fixed part of the status report, which describes the server itself
+	// Idle is how long an unused connection stays open, and how long an unused server
+	// keeps running. Zero means forever.
+	Idle time.Duration
+	// Retire removes the server's socket, so that no new client can connect. It returns false if the socket
+	// cannot be removed now, for example because another server is starting at the same path. Retire can be
+	// nil.
+	Retire func() bool
+	// Reachable reports whether the socket path still leads to this server. If not, the server retires: it stops
+	// accepting clients and exits after the last one. Reachable can be nil.
+	Reachable func() bool
+}
+
+const (
+	// messageTimeout is the time limit for sending or receiving one message.
+	messageTimeout = 10 * time.Second
+	// acceptAgain is the delay before the server retries a failed Accept.
+	acceptAgain = 50 * time.Millisecond
+	// maxClients limits how many clients are served at a time.
+	maxClients = 1024
+	// The limit for the number of shared SSH connections lies between these two (see connLimit).
+	fewestConns = 256
+	mostConns   = 1024
+	// tickEvery is how often the server checks its connections.
+	tickEvery = 5 * time.Second
+)
+
+// Server serves clients. Use New to create one.
+type Server struct {
+	Config
+	maxConns int
+
+	mu            sync.Mutex
+	conns         map[string]*sharedConn
+	clients       int
+	lastUsed      time.Time
+	retired       bool
+	stop          context.CancelFunc
+	closeListener func() error
+	drained       chan struct{} // closed once the server has stopped accepting clients and the last one has left
+	wg            sync.WaitGroup
+}
+
+// New returns a server. Serve starts it.
+func New(c Config) *Server {
+	return &Server{Config: c, maxConns: connLimit(), conns: map[string]*sharedConn{}, lastUsed: time.Now(), drained: make(chan struct{})}
+}
+
+// Serve serves clients until the context ends, the server was idle for too long, or a
+// newer server has replaced it. It then closes every connection and waits for its
+// goroutines.
+func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s.stop = cancel
+	s.closeListener = sync.OnceValue(l.Close)
+	stop := context.AfterFunc(ctx, func() { s.closeListener() })
+	defer stop()
+	s.wg.Go(func() { s.maintain(ctx) })
+	slots := make(chan struct{}, maxClients)
+	var err error
+	for {
+		var c net.Conn
+		if c, err = l.Accept(); err != nil {
+			if ctx.Err() == nil && !errors.Is(err, net.ErrClosed) && s.pause(ctx) {
+				continue // Accept failed, for example because no file descriptors are left; current clients are not affected
+			}
+			break
+		}
+		if u, ok := c.(*net.UnixConn); ok && !socket.OwnPeer(u) {
+			c.Close()
+			continue
+		}
+		select {
+		case slots <- struct{}{}:
+		default:
+			c.Close()
+			continue
+		}
+		s.enter(1)
+		s.wg.Go(func() {
+			defer func() {
+				c.Close()
+				s.enter(-1)
+				<-slots
+			}()
+			end := context.AfterFunc(ctx, func() { c.Close() })
+			defer end()
+			s.client(ctx, c)
+		})
+	}
+	if s.isRetired() {
+		// The socket is removed, so no new client can connect. The current clients are served until they
+		// disconnect.
+		select {
+		case <-s.drained:
+		case <-ctx.Done():
+		}
+		err = nil
+	}
+	if ctx.Err() != nil {
+		err = nil
+	}
+	cancel()
+	s.mu.Lock()
+	conns := s.conns
+	s.conns = map[string]*sharedConn{}
+	s.mu.Unlock()
+	for _, w := range conns {
+		w.drop("")
+	}
+	s.end()
+	return err
+}
+
+// endWait is how long Serve waits until all connections are closed. Closing a connection can be slow if
+// its host is unreachable.
+const endWait = 10 * time.Second
+
+// end waits for the server's goroutines, but not longer than endWait. Goroutines that still run
+// after that end with the process.
+func (s *Server) end() {
+	over := make(chan struct{})
+	go func() { // leaks until the process exits if one of the server's goroutines is stuck
+		s.wg.Wait()
+		close(over)
+	}()
+	select {
+	case <-over:
+	case <-time.After(endWait):
+	}
+}
+
+// pause waits before the server accepts clients again after an error. It returns false if ctx ends.
+func (s *Server) pause(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(acceptAgain):
+		return true
+	}
+}
+
+// enter adds n to the number of clients.
+func (s *Server) enter(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clients += n
+	s.lastUsed = time.Now()
+	if s.retired && s.clients == 0 {
+		s.markDrained()
+	}
+}
+
+func (s *Server) markDrained() {
+	select {
+	case <-s.drained:
+	default:
+		close(s.drained)
+	}
+}
+
+func (s *Server) isRetired() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.retired
+}
+
+// retire removes the socket and stops accepting clients. If Config.Retire cannot remove the socket, retire
+// returns false and changes nothing. Current clients are served until they disconnect. Connections that have
+// not been accepted yet are dropped, and those clients can safely retry with another server.
+func (s *Server) retire() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.retired {
+		return true
+	}
+	if s.Retire == nil || !s.Retire() {
+		return false
+	}
+	s.retired = true
+	s.closeListener()
+	if s.clients == 0 {
+		s.markDrained()
+	}
+	return true
+}
+
+// client reads the Hello of one client and serves it.
+func (s *Server) client(ctx context.Context, c net.Conn) {
+	c.SetDeadline(time.Now().Add(messageTimeout))
+	var h mux.Hello
+	if err := mux.ReadMessage(c, &h); err != nil {
+		if errors.Is(err, mux.ErrMalformed) {
+			mux.WriteMessage(c, mux.Answer{Error: mux.Exit(fault.Usagef("malformed Hello message"))})
+		}
+		return
+	}
+	c.SetDeadline(time.Time{})
+	// A client with a newer build replaces this server, except with OpRun. That request is declined instead, and
+	// fleet-host then replaces the server.
+	if h.Op != mux.OpRun && supersedes(h.Build, s.Build) && s.retire() {
+		mux.WriteMessage(c, mux.Answer{Superseded: true})
+		return
+	}
+	a := &requester{server: s, conn: c, hello: h}
+	switch h.Op {
+	case mux.OpStream, mux.OpToken:
+		a.stream(ctx)
+	case mux.OpCopy:
+		a.answer(mux.Answer{Error: mux.Exit(fault.New(fault.Failure, mux.CodeDeclined, "fleet-host makes no copies for its clients"))})
+	case mux.OpControl:
+		a.control(ctx)
+	case mux.OpRun:
+		s.call(ctx, h, c)
+	case mux.OpStatus:
+		a.answer(mux.Answer{Mux: s.status()})
+	case mux.OpForget:
+		s.forget(h.Plane)
+		a.answer(mux.Answer{})
+	case mux.OpStop:
+		s.retire()
+		a.answer(mux.Answer{Mux: s.status()})
+		s.stop()
+	default:
+		a.answer(mux.Answer{Error: mux.Exit(fault.Usagef("unknown request %q", h.Op))})
+	}
+}

@@ -1,0 +1,21 @@
+package server
+
+import (
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/install/artifact"
+)
+
+// supersedes reports whether a client's build is newer than the running one. The versions decide, because packages and
+// archives keep the times at which their files were built. The times decide only between equal versions, and for a
+// client that names none.
+func supersedes(client, running mux.Build) bool {
+	switch {
+	case client == running:
+		return false
+	case artifact.Newer(client.Version, running.Version):
+		return true
+	case artifact.Newer(running.Version, client.Version):
+		return false
+	}
+	return client.Program > running.Program
+}

@@ -1,0 +1,74 @@
+package planeops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Until polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
+// If limit is 0, it waits forever. "want" names the state in the error for a timeout.
+func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, want string, limit time.Duration, fetch func(context.Context) (wire.Machine, error)) (wire.Machine, error) {
+	within := ctx
+	if limit > 0 {
+		var cancel context.CancelFunc
+		within, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	pauses := backoff.Pauses{First: FirstPause, Limit: LongestPause}
+	for !test(m) {
+		var next wire.Machine
+		err := pauses.Wait(within)
+		if err == nil {
+			next, err = fetch(within)
+		}
+		switch {
+		case err == nil:
+			m = next
+		case ctx.Err() != nil:
+			return m, ctx.Err()
+		case within.Err() != nil:
+			return m, notYet(m, want, limit)
+		case fault.Of(err).Exit != fault.Unreachable:
+			return m, err
+		}
+	}
+	return m, nil
+}
+
+// notYet returns the error for a machine that did not reach the wanted state in time.
+func notYet(m wire.Machine, want string, limit time.Duration) error {
+	name := view.MachineName(m.Name, m.ID)
+	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
+		return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: its agent is %s", limit, name, want, view.Clean(view.LifecycleWords(m.Lifecycle))).
+			WithHint("fleet start %s", command.Quote(name))
+	}
+	f := fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: %s", limit, name, want, view.Clean(cmp.Or(view.WhyNoWork(m), "it is present, and accepts work")))
+	var remedies []string
+	for _, b := range m.Readiness.Blockers {
+		if want != wire.Ready || !b.Blocks() {
+			continue
+		}
+		f.Msg += fmt.Sprintf("; %s: %s", view.Clean(b.Code), view.Clean(b.Detail))
+		if b.Remedy != "" {
+			remedies = append(remedies, view.Clean(view.RemedyOf(b, name)))
+		}
+	}
+	f.Hint = strings.Join(remedies, "\n")
+	return f
+}
+
+// The pause between two polls starts at FirstPause and grows to LongestPause. Polling faster would not help, because a
+// machine's state changes only when it checks in.
+const (
+	FirstPause   = 200 * time.Millisecond
+	LongestPause = 5 * time.Second
+)

@@ -1,0 +1,84 @@
+package planeops
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// Fetcher returns the current record of a machine.
+type Fetcher func(ctx context.Context, id string) (wire.Machine, error)
+
+// NewFetcher returns a fetcher for a command that polls the given machines. It is safe for concurrent use.
+func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machines []lookup.Machine) Fetcher {
+	if len(machines) <= 1 {
+		return client.Machine
+	}
+	cache := &machineCache{
+		client:   client,
+		selector: selection.Selector(),
+		pauses:   backoff.Pauses{First: FirstPause, Limit: LongestPause},
+	}
+	for _, m := range machines {
+		cache.ids = append(cache.ids, m.ID)
+	}
+	return cache.machine
+}
+
+// machineCache caches the records of the selected machines. It fetches them all in one request, so that waiting for a
+// thousand machines costs the plane no more than waiting for one. Calls within one interval share the response.
+type machineCache struct {
+	client   *planeclient.Client
+	selector string
+	ids      []string
+
+	mu      sync.Mutex
+	pauses  backoff.Pauses // how long each response is used
+	expires time.Time
+	byID    map[string]wire.Machine
+	err     error // the error of the last request
+}
+
+func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !time.Now().Before(c.expires) {
+		byID, err := c.fetchAll(ctx)
+		if ctx.Err() != nil {
+			return wire.Machine{}, ctx.Err()
+		}
+		c.byID = byID
+		c.err = err
+		c.expires = time.Now().Add(c.pauses.Next())
+	}
+	if c.err != nil {
+		return wire.Machine{}, c.err
+	}
+	if m, ok := c.byID[id]; ok {
+		return m, nil
+	}
+	return c.client.Machine(ctx, id) // not in the list: the machine was deleted or its labels changed
+}
+
+// fetchAll returns the selected machines, keyed by ID.
+func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, error) {
+	byID, err := c.client.Resolve(ctx, c.ids)
+	if f := fault.Of(err); f == nil || f.Code != wire.CodeNotFound {
+		return byID, err
+	}
+	// Older planes do not support Resolve, so list the machines instead. Filter only by label, because the
+	// other selectors depend on machine state, which changes while fleet waits.
+	list, err := c.client.Machines(ctx, wire.MachineFilter{Selector: c.selector})
+	byID = make(map[string]wire.Machine, len(list.Machines))
+	for _, m := range list.Machines {
+		byID[m.ID] = m
+	}
+	return byID, err
+}

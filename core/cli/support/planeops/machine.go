@@ -1,0 +1,62 @@
+package planeops
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// FindAtPlane returns a function that looks up a MACHINE argument at the plane.
+func FindAtPlane(client *planeclient.Client) fanout.Find {
+	return func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+		m, err := fanout.Undisputed(ctx, c, client, word)
+		return lookup.Machine{ID: m.ID, Name: m.Name}, err
+	}
+}
+
+// Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
+// the machine's SSH link and its saved address for orders.
+func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
+	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
+		return wire.Machine{}, err
+	}
+	m, err := client.Rename(ctx, id, name)
+	if err != nil {
+		return m, err
+	}
+	if err := p.Changes().NoteName(id, name); err != nil {
+		return m, err
+	}
+	if err := p.Links().Update(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
+		return m, err
+	}
+	if a, err := p.Machines().Address(id); err == nil && a.Name != "" {
+		a.Name = name
+		return m, p.Machines().KeepAddress(id, a)
+	}
+	return m, nil
+}
+
+// UnknownPerson improves a "not found" error by saying whether the person does not exist or is invited but has
+// never logged in. Other errors are returned unchanged.
+func UnknownPerson(ctx context.Context, p *planeclient.Client, name string, err error) error {
+	f := fault.Of(err)
+	if f.Exit != fault.NotFound {
+		return err
+	}
+	all, listErr := p.Persons(ctx)
+	if listErr != nil || slices.ContainsFunc(all.Persons, func(p wire.Person) bool { return p.Name == name }) {
+		return err
+	}
+	if slices.ContainsFunc(all.Invitations, func(i wire.Invitation) bool { return i.Name == name }) {
+		return fault.New(f.Exit, f.Code, "%s is invited but has not logged in yet", name)
+	}
+	return f.WithHint("fleet person ls lists the persons")
+}

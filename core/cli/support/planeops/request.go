@@ -1,0 +1,54 @@
+package planeops
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// AnswerWait is the default timeout for a machine to answer a request.
+const AnswerWait = 5 * time.Minute
+
+// RequireAnswers returns an error if the machine's agent does not support this kind of request. It returns the
+// same error if the plane is too old to report what the agent supports.
+func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string) error {
+	m, err := p.Machine(ctx, id)
+	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {
+		return err
+	}
+	name := view.MachineName(m.Name, m.ID)
+	return fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for this request", name, view.Clean(m.Agent.Version)).
+		WithHint("fleet update %s", command.Quote(name))
+}
+
+// WhenAnswered describes when the machine can be expected to answer a pending request.
+func WhenAnswered(m wire.Machine) string {
+	switch {
+	case m.Lifecycle.State == wire.LifecycleStopped:
+		return "the agent is " + view.Clean(view.LifecycleWords(m.Lifecycle)) + " and will answer when it runs again"
+	case m.Presence != wire.Present:
+		return "the machine has not checked in recently and will answer when it reaches the plane"
+	}
+	return "the machine will answer after its next check"
+}
+
+// AwaitAnswer waits until the machine answers a pending request or the limit expires. A limit of 0 means no
+// limit.
+func AwaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, limit time.Duration, answered func(wire.Machine) bool, fetch func(context.Context) (wire.Machine, error)) error {
+	if m.Lifecycle.State != wire.LifecycleRunning {
+		o.Notef("waiting: %s", WhenAnswered(m))
+	}
+	m, err := Until(ctx, m, answered, "done", limit, fetch)
+	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
+		return fault.New(f.Exit, f.Code, "%[2]s has not answered within %[1]v: %[3]s", limit, o.Label(), WhenAnswered(m))
+	}
+	return err
+}

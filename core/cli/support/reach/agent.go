@@ -1,0 +1,78 @@
+package reach
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// Agent is a client for the agent of one machine. It connects at the first request. The caller must close it.
+type Agent struct {
+	*agentclient.Client
+	// Target is the way to the machine.
+	Target Target
+	// One holds the machine, and the streams on which the command reports about that machine.
+	One *fanout.One
+}
+
+// Agent opens the agent of the machine that a MACHINE argument names.
+func (via Reach) Agent(ctx context.Context, c *factory.Call, word string) (*Agent, error) {
+	if err := lookup.CheckWord(word); err != nil {
+		return nil, err
+	}
+	machine, err := via.Find(ctx, c, word)
+	if err != nil {
+		return nil, err
+	}
+	return via.AgentOf(ctx, fanout.Alone(c, machine))
+}
+
+// AgentOf opens the agent of a machine that was found already.
+func (via Reach) AgentOf(ctx context.Context, one *fanout.One) (*Agent, error) {
+	target, err := via.Open(ctx, one.Call, one.Machine)
+	if err != nil {
+		return nil, err
+	}
+	client := agentclient.New(target)
+	client.Machine = command.Quote(one.Label())
+	return &Agent{Client: client, Target: target, One: one}, nil
+}
+
+// Close closes the streams to the agent, and releases the connection to the machine.
+func (a *Agent) Close() {
+	a.Client.Close()
+	a.Target.Close()
+}
+
+// NoteConnection tells the person that the connection is lost or restored.
+func (a *Agent) NoteConnection(text string) {
+	a.One.Notef("fleet: %s: %s", a.Target.Name(), text)
+}
+
+// SSHSession returns the settings for sessions in the machine's SSH configuration.
+func (a *Agent) SSHSession() sshconfig.Session {
+	if l, ok := a.Target.(*linked); ok {
+		return l.resolver.Session(l.route.Target)
+	}
+	return sshconfig.Session{Env: map[string]string{}, Agent: a.One.Getenv("SSH_AUTH_SOCK")}
+}
+
+// Person waits at a terminal while a command reconnects. The methods are safe for concurrent use.
+type Person interface {
+	// Status replaces the status line.
+	Status(text string)
+	// Agrees offers an action, such as "log in again", and waits for the answer.
+	Agrees(ctx context.Context, reason, action string) bool
+}
+
+// Attend tells the target that a person waits, so that it replaces a meeting that has run out.
+func (a *Agent) Attend(p Person) {
+	if t, canRenew := a.Target.(interface{ Attend(Person) }); canRenew {
+		t.Attend(p)
+	}
+}

@@ -1,0 +1,36 @@
+package reach
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// noteOutcome records what a request has shown about a link.
+func noteOutcome(c *factory.Call, p *operator.Plane, l operator.Link, err error) {
+	if err == nil {
+		p.Links().ForgetRefusal(l)
+		return
+	}
+	c.Factory.NoteFailedLink()
+	if wire.RefusesLogin(fault.CodeOf(err)) {
+		p.Links().NoteRefusal(l)
+	}
+}
+
+// TryLogin connects the Target of a link before its first use, and reports whether SSH refuses the login. The first request
+// reports any other failure.
+func TryLogin(ctx context.Context, t Target) (refused bool) {
+	l, isLink := t.(*linked)
+	if !isLink {
+		return false
+	}
+	_, err := l.Token(ctx, false)
+	if f := fault.Of(err); f != nil && (f.Code == "unreachable" || f.Exit == fault.HostKey || f.Exit == fault.NeedPerson) {
+		l.failure = err
+	}
+	return fault.CodeOf(err) == wire.CodeAuthFailed
+}

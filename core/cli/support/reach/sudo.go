@@ -1,0 +1,88 @@
+package reach
+
+import (
+	"context"
+	"net"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/sudo"
+)
+
+// SudoHost returns the end of a route, with its pinned key if there is one.
+func SudoHost(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
+	host := sudo.Host{Login: route.Target.String()}
+	state, err := c.Factory.Dirs.State()
+	if err != nil {
+		return host, err
+	}
+	places := ssh.PlacesOf(route)
+	pins, err := hostkey.OpenStore(state).Pins(places[len(places)-1])
+	if len(pins) > 0 {
+		host.Key = pins[0].Fingerprint
+	}
+	return host, err
+}
+
+// SelectedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
+func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
+	resolver := operator.SSHResolver(c.Getenv)
+	for _, m := range fanout.Selected(ctx) {
+		if m.Link == nil || !m.Link.Sudo() {
+			continue
+		}
+		route, err := m.Link.Route(ctx, resolver)
+		if err != nil {
+			continue
+		}
+		if host, err := SudoHost(c, route); err == nil && host.Key != "" {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+// passSudo connects before the first use, because only now can the person be asked. Later the terminal may belong to a session.
+func (t *linked) passSudo(ctx context.Context) {
+	t.mayAsk = true
+	_, err := t.Token(ctx, false)
+	t.mayAsk = false
+	if code := fault.CodeOf(err); code != "agent_down" && code != "stopped" { // Control needs no agent
+		t.failure = err
+	}
+}
+
+// request sends a request to the mux, and repeats it with the password if sudo asks for one.
+func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mux.Answer, err error) {
+	try := func(password *wire.SudoPassword) (err error) {
+		h.Password = password
+		conn, a, err = t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+		return err
+	}
+	err = try(nil)
+	if h.Sudo && fault.CodeOf(err) == wire.CodeAuthFailed {
+		f := fault.Of(err)
+		return nil, nil, f.WithHint("%s", strings.TrimSpace("this machine needs your own account: set User for that host in ~/.ssh/config\n"+f.Hint))
+	}
+	if !h.Sudo || fault.CodeOf(err) != wire.CodeSudoPassword {
+		return conn, a, err
+	}
+	host, err := SudoHost(t.call, t.route)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !t.mayAsk {
+		ctx = sudo.Quietly(ctx)
+	}
+	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
+	err = t.call.Factory.Sudo.Answer(ctx, sudo.Request{Host: host, All: all, Try: try})
+	return conn, a, err
+}

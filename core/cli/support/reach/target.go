@@ -1,0 +1,44 @@
+package reach
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// Target is a machine that a command connects to. No stream to its agent is opened until the SSH account, the
+// host key and the plane's machine record have been verified (R5).
+type Target interface {
+	agentclient.Dialer
+	ID() string
+	Name() string
+	// Control runs `agentd start` or `agentd stop` over SSH, which works even if the agent does not answer. The verb
+	// is "start", "stop" or "restart". "restart" is like "start", but does not start an agent that a person has
+	// stopped.
+	Control(ctx context.Context, verb string) (*wire.AgentStatus, error)
+	Close() error
+}
+
+// Reach finds machines and connects to their agents.
+type Reach struct {
+	// Find resolves a MACHINE argument.
+	Find fanout.Find
+	// Open prepares the connection to the agent of one machine.
+	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
+	// OpenMeeting is like Open, for a machine that waits at a depot. Package meet calls it.
+	OpenMeeting func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error)
+	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
+	Behalf Behalf
+}
+
+// Unreachable reports whether the error means that no agent answered. Either the agent is down, or
+// a person has stopped it. A refused login does not count, because another attempt could earn a ban.
+func Unreachable(err error) bool {
+	f := fault.Of(err)
+	return f != nil && !wire.RefusesLogin(f.Code) && (f.Exit == fault.Unreachable || f.Code == "stopped")
+}

@@ -1,0 +1,61 @@
+package reach
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// WorkspaceFlag is the value of -w in the commands that take paths on a machine.
+type WorkspaceFlag struct {
+	Name string
+	Set  bool
+}
+
+func (w *WorkspaceFlag) Flag() command.Flag {
+	return w.FlagWithUsage("treat paths on the machine as relative to `WORKSPACE`, unless they are absolute")
+}
+
+func (w *WorkspaceFlag) FlagWithUsage(usage string) command.Flag {
+	return command.String(&w.Name, "w", "", usage).Alias("workspace").SetAnywhere(&w.Set)
+}
+
+// Check rejects an invalid or empty -w. Otherwise, an unset variable in a script would silently select the home
+// directory.
+func (w WorkspaceFlag) Check() error {
+	if err := wire.CheckWorkspaceName(w.Name); err != nil && w.Set {
+		return fault.Usagef("-w: %s", err)
+	}
+	return nil
+}
+
+// Resolve resolves a remote path against the workspace. It does not clean the path, because a trailing "/" or "/." is
+// significant.
+func (w WorkspaceFlag) Resolve(ctx context.Context, agent *Agent, path string) (string, error) {
+	if w.Name == "" || strings.HasPrefix(path, "/") || strings.HasPrefix(path+"/", "~/") {
+		return path, nil
+	}
+	workspace, err := agent.Workspace(ctx, w.Name)
+	if err != nil {
+		return "", err
+	}
+	return workspace.Path + "/" + path, nil
+}
+
+// ShowPrepare returns a context that makes fleet copy the output of a workspace's prepare script to stderr in
+// interactive use. To detect interactive use, it tests stdout rather than stderr, because the mux knows only
+// whether its client's stdout is a terminal. c is the whole command, and "one" is its part for one machine.
+func ShowPrepare(ctx context.Context, c *command.Call, one *fanout.One, workspace string) context.Context {
+	if workspace == "" || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
+		return ctx
+	}
+	return agentclient.FollowPrepare(ctx, one.Stderr.Lines(), func() {
+		one.Notef("fleet: waiting for workspace %s; the agent seems too old to show the output of the prepare script\nhint: fleet update %s",
+			workspace, command.Quote(one.Label()))
+	})
+}

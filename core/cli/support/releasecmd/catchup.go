@@ -1,0 +1,207 @@
+package releasecmd
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/teamautosave"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// CatchUp holds the flags of a command that adds machines to releases, and collects those machines.
+type CatchUp struct {
+	Skip, WithEach bool
+	// ShowsPlan prints the plan of each release that changes.
+	ShowsPlan bool
+	// Labels is the command's change of labels, or nil.
+	Labels *wire.LabelRequest
+	// DryRun means that Leave only says what it would do after that change.
+	DryRun bool
+	// AwaitJoin, if set, waits for the first check of the machines. Until then, the plane takes their agents for too old.
+	AwaitJoin func(context.Context)
+
+	mu       sync.Mutex
+	machines map[string]bool
+	changes  map[string][]wire.FieldChange // by the ID of the machine
+}
+
+// Add notes the ID of a machine for Leave. It is safe for concurrent use.
+func (o *CatchUp) Add(machine string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.machines == nil {
+		o.machines = map[string]bool{}
+	}
+	o.machines[machine] = true
+}
+
+// CatchUpHelp explains CatchUp in the help of a command.
+const CatchUpHelp = `In a team with releases, fleet leaves an order for each release that a machine now lacks
+(fleet help release).`
+
+// Flags returns --no-releases and --with-each.
+func (o *CatchUp) Flags() command.Flags {
+	return command.Flags{
+		command.Bool(&o.Skip, "no-releases", "leave no orders for the releases that the machines lack"),
+		batchcmd.WithEachFlag(&o.WithEach),
+	}
+}
+
+// Leave saves the team's entries, and leaves the orders that the added machines lack. It writes only to standard
+// error. The command has done its own work, so a failure is only a warning.
+func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
+	if o.Skip || len(o.machines) == 0 || ctx.Err() != nil {
+		return
+	}
+	steps, err := o.sync(ctx, c, via)
+	if err == nil && o.AwaitJoin != nil && slices.ContainsFunc(steps, lacksNewAgent) {
+		o.AwaitJoin(ctx)
+		steps, err = o.sync(ctx, c, via)
+	}
+	if o.WithEach {
+		keepWithEach(steps)
+	}
+	NoteSteps(c.Call, steps, Noting{Withheld: true, DryRun: o.DryRun})
+	if err != nil {
+		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
+	}
+	failed := err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil })
+	if failed && !o.DryRun {
+		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
+	}
+}
+
+func lacksNewAgent(s release.Step) bool {
+	return (s.Error != nil && s.Error.Code == tooold.CodeAgent) ||
+		slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code == tooold.CodeAgent })
+}
+
+// keepWithEach adds --with-each to the command that adds a missing entry. Without it, that command would leave no order.
+func keepWithEach(steps []release.Step) {
+	for _, s := range steps {
+		for i, m := range s.Missed {
+			if m.Error.Code == orderspec.CodeNoEntry {
+				s.Missed[i].Error.Hint += " --with-each"
+			}
+		}
+	}
+}
+
+func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([]release.Step, error) {
+	p, err := c.Factory.Plane()
+	if err != nil || !p.Team().Mode().HasChain() {
+		return nil, nil
+	}
+	dryRun := o.DryRun
+	if !dryRun && teamautosave.SaveNow(ctx, c, p) != nil {
+		return nil, nil // teamautosave.Around tries again, and says why the team lacks the change
+	}
+	client, err := batchcmd.Open(c, via, "")
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	client.Batches.DryRun = dryRun
+	b, err := release.OpenIfAny(ctx, client.Batches)
+	if b == nil {
+		return nil, err
+	}
+	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines}}
+	if change := o.Labels; change != nil {
+		b.NoteUnknownFreeze(change.Set)
+		opts.ChangedLabels = append(slices.Collect(maps.Keys(change.Set)), change.Remove...)
+		if dryRun {
+			b.AssumeLabels(o.machines, change)
+		}
+	}
+	if o.ShowsPlan {
+		opts.Show = func(plan *planner.Preview) {
+			ShowSync(c.Call, plan, dryRun)
+			o.addChanges(plan)
+		}
+	}
+	return b.Sync(ctx, opts)
+}
+
+// Changes returns what the plans of Leave do to the machine with this ID. It needs ShowsPlan.
+func (o *CatchUp) Changes(machine string) []wire.FieldChange { return o.changes[machine] }
+
+func (o *CatchUp) addChanges(plan *planner.Preview) {
+	if o.changes == nil {
+		o.changes = map[string][]wire.FieldChange{}
+	}
+	for _, one := range plan.Outcomes {
+		switch one.Action {
+		case planner.Installs, planner.Leaves:
+			o.changes[one.ID] = append(o.changes[one.ID], wire.FieldChange{Field: "release." + plan.Version.Name, From: one.From, To: one.To})
+		case planner.CancelsOrder:
+			o.changes[one.ID] = append(o.changes[one.ID], wire.FieldChange{Field: "order." + plan.Version.Name, From: one.To})
+		}
+	}
+}
+
+// Noting says how NoteSteps describes the steps.
+type Noting struct {
+	DryRun   bool
+	Withheld bool // also name the machines whose entries are withheld
+}
+
+// NoteSteps tells a person what a Sync has done. It prints nothing for no steps.
+func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
+	for _, s := range steps {
+		what := s.Release + "=" + s.Version
+		if s.Version == "" {
+			what = "the removal of " + s.Release
+		}
+		if s.CheckOnly {
+			what = "the check of " + what
+		}
+		switch {
+		case s.Error != nil && strings.Contains(s.Error.Message, s.Release+"="):
+			noteError(c, "fleet", *s.Error)
+		case s.Error != nil:
+			noteError(c, "fleet: "+s.Release, *s.Error)
+		case len(s.Cancelled) > 0 && how.DryRun:
+			c.Notef("would cancel the waiting orders of %s that no longer apply to %s", s.Release, view.Names(s.Cancelled))
+		case len(s.Cancelled) > 0:
+			c.Notef("cancelled the waiting orders of %s that no longer apply to %s", s.Release, view.Names(s.Cancelled))
+		case len(s.Machines) == 0:
+		case how.DryRun:
+			c.Notef("would leave %s for %s", what, view.Names(s.Machines))
+		default:
+			c.Notef("left %s for %s, until %s (batch %s)", what, view.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), view.Clean(s.Batch))
+		}
+		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m planner.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
+		for len(missed) > 0 {
+			why := missed[0].Error
+			var names []string
+			missed = slices.DeleteFunc(missed, func(m planner.Miss) bool {
+				same := m.Error.Message == why.Message
+				if same {
+					names = append(names, m.Machine)
+				}
+				return same
+			})
+			noteError(c, "fleet: "+what+": "+view.Names(names), why)
+		}
+	}
+}
+
+func noteError(c *command.Call, prefix string, e wire.ErrorDetail) {
+	command.PrintError(c.Stderr.Messages(), prefix, fault.New(fault.Refused, e.Code, "%s", e.Message).WithSteps(remedy.FromText(e.Hint)...))
+}

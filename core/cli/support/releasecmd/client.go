@@ -1,0 +1,37 @@
+package releasecmd
+
+import (
+	"net/http"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+)
+
+// maxAttempts limits how often a command starts while colleagues keep changing the team.
+const maxAttempts = 4
+
+// WithClient calls use() with a client for orders. If a change of the team's list keeps use() from sealing, it fetches
+// the list and starts again, so that the new list decides all rights and readers. A command seals before it submits orders.
+func WithClient(c *factory.Call, via reach.Reach, signKey string, use func(*batchcmd.Client) error) error {
+	for attempt := 1; ; attempt++ {
+		client, err := batchcmd.Open(c, via, signKey)
+		if err != nil {
+			return err
+		}
+		before := client.Plane.Team()
+		err = use(client)
+		client.Close()
+		isOutdated := depot.HasStatus(err, http.StatusConflict) || fault.CodeOf(err) == "team_list_older"
+		if !isOutdated || !before.Mode().InDepot() || attempt == maxAttempts {
+			return err
+		}
+		c.Factory.Fetch(client.Plane)
+		if client.Plane.Team().ListDigest == before.ListDigest {
+			return err
+		}
+		c.Notef("fleet: the team has just changed, so fleet starts again")
+	}
+}

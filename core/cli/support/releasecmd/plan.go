@@ -1,0 +1,105 @@
+package releasecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Show prints a plan and its warnings on standard error. With --json, it prints only the warnings.
+func Show(c *command.Call, plan *release.Plan) {
+	if !c.WantsJSON() {
+		showChanges(c, &plan.Preview)
+	}
+	noteAll(c, "fleet:", plan.Warnings)
+	noteAll(c, "fleet: warning:", plan.Doubts)
+}
+
+func noteAll(c *command.Call, prefix string, lines []string) {
+	for _, line := range lines {
+		c.Notef("%s %s", prefix, line)
+	}
+}
+
+const question = "Go ahead (yes/no)? "
+
+// Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
+func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
+	noteAll(c, "fleet: warning:", doubts)
+	return c.Agree(ctx, yes, question)
+}
+
+// YesFlag returns --yes, for a command that asks about a doubtful plan.
+func YesFlag(yes *bool) command.Flag { return command.Bool(yes, "yes", "do not ask at a terminal") }
+
+// ShowSync is Show for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
+func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
+	changes := plan.Has(planner.Installs, planner.RenewsCheck, planner.Leaves, planner.CancelsOrder)
+	if !c.WantsJSON() && (changes || (dryRun && plan.Has(planner.Skipped))) {
+		c.Notef("plan for %s:", plan.Version.Name)
+		showChanges(c, plan)
+	}
+	noteAll(c, "fleet:", plan.Warnings)
+	for _, step := range plan.Hints {
+		c.Notef("fleet: %s: %s", step.Text, step.Command)
+	}
+}
+
+func showChanges(c *command.Call, plan *planner.Preview) {
+	changes := plan.Changes()
+	width := 0
+	for _, change := range changes {
+		width = max(width, len(headOf(change.Effect)))
+	}
+	for _, change := range changes {
+		text := strings.Join(nameset.Fold(change.Machines), ",")
+		if n := len(change.Machines); n > 1 {
+			text += fmt.Sprintf(" (%d)", n)
+		}
+		if change.Reason != "" {
+			text += ": " + change.Reason
+		}
+		c.Notef("%s", printable.Line(fmt.Sprintf("%-*s   %s", width, headOf(change.Effect), text)))
+	}
+}
+
+// headOf returns the first column of a plan's line.
+func headOf(e planner.Effect) string {
+	switch e.Action {
+	case planner.Installs, planner.Leaves:
+		return cmp.Or(e.From, "none") + " -> " + cmp.Or(e.To, "none")
+	case planner.RenewsCheck, planner.CancelsOrder:
+		return string(e.Action) + " " + cmp.Or(e.To, "removal")
+	}
+	return string(e.Action)
+}
+
+// Foretell returns an error if the real command would fail for some machines. It ends a dry run.
+func Foretell(plan *release.Plan) error {
+	failed := slices.DeleteFunc(slices.Clone(plan.Outcomes), func(o planner.Outcome) bool { return o.Err == nil })
+	if len(failed) == 0 {
+		return nil
+	}
+	return fault.New(fault.Partial, "partial", "%s would get no order", view.Count(len(failed), "machine", "machines")).
+		WithSteps(fault.Of(failed[0].Err).Steps()...)
+}
+
+// Apply carries out a plan that Show has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
+func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.Sent, error) {
+	if len(plan.Doubts) > 0 {
+		if err := c.Agree(ctx, yes, question); err != nil {
+			return release.Sent{}, err
+		}
+	}
+	return plan.Apply(ctx)
+}

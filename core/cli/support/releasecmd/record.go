@@ -1,0 +1,41 @@
+package releasecmd
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+// These limit how long a depot can delay the removal of a machine or a key. Writing can need touches of a security key.
+const (
+	readWithin  = 10 * time.Second
+	writeWithin = 30 * time.Second
+)
+
+// RecordVerdicts calls release.Book.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
+// prevent the removal of a stolen machine or key.
+func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
+	p, err := c.Factory.Plane()
+	if err != nil || !p.Team().Mode().HasChain() || p.Login().HasLimitedKey() {
+		return
+	}
+	err = WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
+		reading, cancel := context.WithTimeout(ctx, readWithin)
+		defer cancel()
+		book, err := release.OpenIfAny(reading, client.Batches)
+		if book == nil {
+			return err
+		}
+		writing, cancel := context.WithTimeout(ctx, writeWithin)
+		defer cancel()
+		return book.RecordVerdicts(writing, leaving...)
+	})
+	if err != nil {
+		c.Notef("fleet: warning: cannot record which versions are good, so fleet may later ask for a decision: %s", fault.Of(err).Msg)
+	}
+}

@@ -1,0 +1,95 @@
+// Package releasecmd connects a command line to package release. It has the flags and the output that several commands share.
+//
+// The package must not decide anything about releases.
+package releasecmd
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/planner"
+)
+
+// Following says how a command reports on a batch.
+type Following struct {
+	Many, Group bool // see follow.NewReport
+	Detach      bool
+}
+
+// Follow reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
+// says what the team should do next.
+func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, sent release.Sent, how Following) error {
+	c := client.Call
+	defer conclude(ctx, c.Call, book, sent)
+	if len(sent.Members) == 0 {
+		if !c.WantsJSON() {
+			c.Notef("fleet: no machine needs another order for %s", sent.Version)
+			return nil
+		}
+		how.Detach = true
+	}
+	noteExpiry(c.Call, sent)
+	report := follow.NewReport(c, follow.MachinesOf(sent.Members), how.Many || len(sent.Members) > 1, how.Group)
+	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
+}
+
+// noteExpiry says when the orders expire. That is weeks away, so a terminal shows it only with -v.
+func noteExpiry(c *command.Call, sent release.Sent) {
+	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
+	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
+	if i >= 0 && !c.WantsJSON() && !isDetail {
+		c.Notef("the orders wait until %s; after that, fleet release sync leaves new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
+	}
+}
+
+func conclude(ctx context.Context, c *command.Call, book *release.Book, sent release.Sent) {
+	if ctx.Err() != nil {
+		return
+	}
+	end, err := book.Conclude(ctx, sent)
+	NoteSteps(c, end.Steps, Noting{})
+	if err != nil && ctx.Err() == nil {
+		c.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
+	}
+	if end.Fate != "" && !c.WantsJSON() {
+		c.Notef("%s", end.Fate)
+	}
+}
+
+// ListIfAny is release.ListIfAny for a command that has no client for orders.
+func ListIfAny(ctx context.Context, c *factory.Call, p *operator.Plane) ([]planner.Summary, error) {
+	if !p.Team().Mode().HasChain() {
+		return nil, nil
+	}
+	client, err := batchcmd.Open(c, reach.OverLinks(), "")
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return release.ListIfAny(ctx, client.Batches)
+}
+
+// AcceptLoss lets the releases go on from what a restored depot has. A failure is only a warning, because the server must
+// open all the same, and a release with a gap stays stopped.
+func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
+	err := WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
+		book, err := release.OpenIfAny(ctx, client.Batches)
+		if book == nil {
+			return err
+		}
+		return book.AcceptLoss(ctx, backupAt)
+	})
+	if err != nil {
+		c.Notef("fleet: warning: cannot bring the releases up to date: %s; for the next step, run: fleet", err)
+	}
+}

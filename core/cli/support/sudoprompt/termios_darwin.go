@@ -1,0 +1,5 @@
+package sudoprompt
+
+import "golang.org/x/sys/unix"
+
+const getTermios, setTermios = unix.TIOCGETA, unix.TIOCSETA

@@ -1,0 +1,106 @@
+package teamautosave
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// Around is the function for command.App.Around. It gives the command its factory, and fetches the team's directory.
+// Afterwards, it saves what the command has changed there, also after a failure.
+//
+// If saving fails, Around only warns. The command has done its work, and the changes stay noted. If only the depot
+// lacks a change that a person has asked for, the exit code is 8.
+func Around(ctx context.Context, call *command.Call, run func(context.Context) error) error {
+	f := factory.New(call)
+	defer f.Close()
+	call.Resources = f
+	c := &factory.Call{Call: call, Factory: f}
+	switch {
+	case c.IsStandalone():
+	case c.IsLight(): // it fetches by itself if it lacks a link, or signs something
+		f.JoinAsJob(ctx)
+	default:
+		f.JoinAsJob(ctx)
+		f.FetchTeam()
+	}
+	err := run(ctx)
+	if !c.IsStandalone() {
+		f.FetchAfterFailure(err)
+	}
+	isAskedFor := f.Edited() != nil
+	if changed := f.Changed(); changed != nil {
+		isAskedFor = isAskedFor || !isOnlyLearned(changed)
+		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
+			command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(saveErr))
+			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
+		}
+	}
+	edited := f.Edited()
+	if edited == nil || fault.CodeOf(err) == factory.CodeUnstored || fault.CodeOf(err) == team.CodeForked {
+		return err
+	}
+	storeErr := f.Store(ctx, edited)
+	if err == nil && isAskedFor {
+		return storeErr
+	}
+	if storeErr != nil && ctx.Err() == nil {
+		c.Notef("fleet: %s", fault.Of(storeErr).Msg)
+	}
+	return err
+}
+
+// saveAfterCommand opens the plane again, because the command may have moved it to another URL or given it a new login.
+func saveAfterCommand(ctx context.Context, c *factory.Call, changed *operator.Plane) error {
+	if changes, err := changed.Changes().All(); err == nil && len(changes) == 0 {
+		return nil
+	}
+	text := *c.Call // the notes of Save are for a person, also if the command has printed JSON
+	text.JSON = false
+	text.JSONLines = false
+	f := c.Factory
+	f.SelectPlane(changed.URL())
+	p, err := f.Plane()
+	if err != nil {
+		return err
+	}
+	if p.Team() == nil {
+		return errNoTeam(p)
+	}
+	f.Fetch(p) // the command can have taken long, and its change must follow those of colleagues
+	before := p.Team()
+	if err := team.Save(ctx, factory.TeamSession(factory.CallOf(&text), p, "")); err != nil {
+		return err
+	}
+	if after := p.Team(); before.Mode().InDepot() && (!after.Mode().InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
+		f.AnnounceMove(ctx, p, before.Settings.Depot.Place())
+	}
+	f.Store(ctx, p) // Around reports a failure
+	return nil
+}
+
+// isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
+// cannot sign entries, and the first member who sees these keys records them.
+func isLearnedByJob(c *factory.Call, p *operator.Plane) bool {
+	isJob := c.Factory.Identity.HasToken() || p.Login().HasLimitedKey()
+	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
+}
+
+// isOnlyLearned reports whether the noted changes are only keys and addresses of machines.
+func isOnlyLearned(p *operator.Plane) bool {
+	changes, err := p.Changes().All()
+	isChosen := func(change operator.TeamChange) bool {
+		return change.Kind != operator.ChangeKey && change.Kind != operator.ChangeAddress
+	}
+	return err == nil && !slices.ContainsFunc(changes, isChosen)
+}
+
+// SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
+func SaveNow(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+	return saveAfterCommand(ctx, c, p)
+}

@@ -1,0 +1,43 @@
+package teamautosave
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Plane returns the current plane. It fails if that has no team.
+func Plane(c *factory.Call) (*operator.Plane, error) {
+	p, err := c.Factory.Plane()
+	if err == nil && p.Team() == nil {
+		err = errNoTeam(p)
+	}
+	return p, err
+}
+
+func errNoTeam(p *operator.Plane) error {
+	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
+		WithSteps(
+			remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
+			remedy.Fix("to get your own team back on a new computer", "team", "recover"),
+			remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
+		)
+}
+
+// CheckMaySeal returns an error if the team's depot or a machine has a list that this computer lacks.
+func CheckMaySeal(ctx context.Context, c *factory.Call, p *operator.Plane, client *planeclient.Client) error {
+	settings := p.Team().Settings
+	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
+		return p.Lists().CheckLatestOfTeam(ctx, client, nil)
+	}
+	d, err := c.Factory.DepotAt(settings.Depot.Place())
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return p.Lists().CheckLatestOfTeam(ctx, client, d)
+}

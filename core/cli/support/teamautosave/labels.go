@@ -1,0 +1,65 @@
+package teamautosave
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// OfferLabels asks a person whether to sign the labels that machines have only at the plane. Nothing else makes the
+// plane's word a signed label (R48), so a command that may not ask only warns.
+func OfferLabels(ctx context.Context, c *command.Call, p *operator.Plane, disputes []team.LabelDispute, mayAsk bool) error {
+	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.Unsigned()) == 0 })
+	if len(disputes) == 0 {
+		return nil
+	}
+	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
+	c.Notef("fleet: a team selects machines by their signed labels, and only the plane has these:")
+	for _, d := range disputes {
+		c.Notef("  %s  %s", d.Name, view.Pairs(d.Unsigned()))
+	}
+	var agreed bool
+	var err error
+	if mayAsk && c.Interactive() && !c.WantsJSON() {
+		agreed, err = c.Confirm(ctx, "Sign them for the team (yes/no)? ")
+	}
+	if !agreed {
+		c.Notef("fleet: they stay unsigned; fleet team status has the commands that sign or remove them")
+		return err
+	}
+	for _, d := range disputes {
+		if err := p.Changes().NoteLabels(d.Machine, wire.LabelRequest{Set: d.Unsigned()}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// OfferAllLabels is OfferLabels for all machines of a new or upgraded team, and saves the result. The team works without
+// the labels, so a plane that does not answer causes only a warning.
+func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk bool) error {
+	if entries, err := s.Plane.Entries().All(); len(entries) == 0 {
+		return err
+	}
+	var disputes []team.LabelDispute
+	_, client, err := c.Factory.Connect()
+	if err == nil {
+		disputes, err = team.LabelDisputes(ctx, s.Plane, client)
+	}
+	if err != nil {
+		c.Notef("fleet: cannot compare the machines' labels: %s; to try again, run: fleet team status", fault.Of(err).Msg)
+		return ctx.Err()
+	}
+	if err := OfferLabels(ctx, c.Call, s.Plane, disputes, mayAsk); err != nil {
+		return err
+	}
+	return team.Save(ctx, s)
+}

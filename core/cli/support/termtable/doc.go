@@ -1,0 +1,4 @@
+// Package termtable prints tables and long lists for a command, and redraws them. It escapes all control characters.
+//
+// The package must not know where its data comes from.
+package termtable

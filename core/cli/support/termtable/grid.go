@@ -1,0 +1,268 @@
+package termtable
+
+import (
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/cli/support/cmdflags"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Screen describes where a table is printed: the stream, its width, and whether it supports color.
+type Screen struct {
+	W        io.Writer
+	Width    int
+	Color    bool
+	NoHeader bool
+	Verbose  bool
+}
+
+// tableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
+const tableWidth = 80
+
+// anyWidth is the width limit when the output is not a terminal. Cells are then never truncated, so that grep
+// finds every word.
+const anyWidth = math.MaxInt
+
+// Of returns the screen of a command's standard output.
+func Of(c *command.Call) Screen {
+	out := c.Stdout.Raw() // Grid.Add escapes control characters in the cells
+	width := command.TerminalWidth(out)
+	if width == 0 {
+		return Screen{W: out, NoHeader: c.NoHeader, Width: anyWidth}
+	}
+	return Screen{W: out, NoHeader: c.NoHeader, Verbose: cmdflags.GlobalsOf(c).Verbose, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
+}
+
+// Shade is the color of a word on a terminal.
+type Shade int
+
+// Values of Shade.
+const (
+	Plain Shade = iota
+	Good
+	Warning
+	Bad
+)
+
+var colors = map[Shade]string{Good: "\x1b[32m", Warning: "\x1b[33m", Bad: "\x1b[31m"}
+
+// Cell is one field of a grid.
+type Cell struct {
+	Text  string
+	Shade Shade
+}
+
+func (s Screen) paint(text string, sh Shade) string {
+	if !s.Color || sh == Plain {
+		return text
+	}
+	return colors[sh] + text + "\x1b[0m"
+}
+
+// Grid is a table. Flex lists the columns that may be truncated. If the table is wider than the screen, the
+// widest of these columns is truncated first.
+type Grid struct {
+	Head []string
+	Flex []int
+	// Spare lists the columns that are truncated, down to their header, before any column of Flex.
+	Spare []int
+	// Optional lists the columns that a terminal omits, in this sequence, until the table fits. With -v, it omits none.
+	Optional []int
+	Rows     [][]Cell
+	// Continues moves the columns that do not fit the screen into further tables, which repeat the first column.
+	Continues bool
+	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
+	// the header is omitted.
+	above []int
+}
+
+// Follow makes t continue an already printed table, with the same column widths and no header. It does nothing
+// if `previous` is nil or has fewer columns than t.
+func (t *Grid) Follow(previous *Grid) {
+	if previous != nil && len(previous.Head) >= len(t.Head) {
+		t.Head = previous.Head
+		t.above = previous.widths(anyWidth)
+	}
+}
+
+// Add adds a row, and makes the text of its cells safe to print.
+func (t *Grid) Add(cells ...Cell) {
+	for i := range cells {
+		cells[i].Text = view.Clean(cells[i].Text)
+	}
+	t.Rows = append(t.Rows, cells)
+}
+
+// Words converts strings to uncolored cells.
+func Words(texts ...string) []Cell {
+	out := make([]Cell, len(texts))
+	for i, s := range texts {
+		out[i].Text = s
+	}
+	return out
+}
+
+const gap = 2
+
+func (t *Grid) widths(limit int) []int {
+	widths := make([]int, len(t.Head))
+	total := gap * (len(t.Head) - 1)
+	copy(widths, t.above)
+	for i, h := range t.Head {
+		widths[i] = max(widths[i], len(h))
+		for _, r := range t.Rows {
+			if i < len(r) {
+				widths[i] = max(widths[i], utf8.RuneCountInString(r[i].Text))
+			}
+		}
+		total += widths[i]
+	}
+	for _, i := range t.Spare {
+		cut := min(max(total-limit, 0), widths[i]-len(t.Head[i]))
+		widths[i] -= cut
+		total -= cut
+	}
+	for total > limit {
+		widest := -1
+		for _, i := range t.Flex {
+			if widths[i] > len(t.Head[i]) && (widest < 0 || widths[i] > widths[widest]) {
+				widest = i
+			}
+		}
+		if widest < 0 {
+			break
+		}
+		widths[widest]--
+		total--
+	}
+	return widths
+}
+
+// room returns the width that the table is laid out for. If the rows wrap however much is truncated, each gets two lines,
+// so that no name is lost for nothing.
+func (t *Grid) room(s Screen) int {
+	if t.width(0) > s.Width {
+		return 2 * s.Width
+	}
+	return s.Width
+}
+
+// width returns the width of the table after it is truncated towards the limit.
+func (t *Grid) width(limit int) int {
+	total := gap * (len(t.Head) - 1)
+	for _, width := range t.widths(limit) {
+		total += width
+	}
+	return total
+}
+
+// part returns a table with the first column and the columns from "from" up to "to".
+func (t *Grid) part(from, to int) *Grid {
+	part := &Grid{Head: slices.Concat(t.Head[:1], t.Head[from:to]), Flex: []int{0, to - from}}
+	for _, row := range t.Rows {
+		part.Rows = append(part.Rows, slices.Concat(row[:1], row[from:to]))
+	}
+	return part
+}
+
+// writeParts prints as many tables as the screen's width needs. It reports false if one table is enough.
+func (t *Grid) writeParts(s Screen) (split bool, err error) {
+	widths := t.widths(anyWidth)
+	from, used := 1, widths[0]
+	for i := 1; i < len(widths) && err == nil; i++ {
+		if used+gap+widths[i] > s.Width && i > from {
+			split = true
+			err = t.part(from, i).Write(s)
+			io.WriteString(s.W, "\n")
+			from, used = i, widths[0]
+		}
+		used += gap + widths[i]
+	}
+	if !split || err != nil {
+		return split, err
+	}
+	return true, t.part(from, len(widths)).Write(s)
+}
+
+// Omits reports whether Write leaves out a column.
+func (t *Grid) Omits(s Screen) bool {
+	return len(t.Optional) > 0 && !s.Verbose && t.width(anyWidth) > s.Width
+}
+
+// without returns the table without one column.
+func (t *Grid) without(column int) *Grid {
+	renumber := func(columns []int) (left []int) {
+		for _, i := range columns {
+			if i < column {
+				left = append(left, i)
+			} else if i > column {
+				left = append(left, i-1)
+			}
+		}
+		return left
+	}
+	rest := &Grid{Head: slices.Concat(t.Head[:column], t.Head[column+1:]), Flex: renumber(t.Flex), Spare: renumber(t.Spare), Optional: renumber(t.Optional)}
+	for _, row := range t.Rows {
+		rest.Rows = append(rest.Rows, slices.Concat(row[:column], row[column+1:]))
+	}
+	return rest
+}
+
+// Write prints the table with aligned columns.
+func (t *Grid) Write(s Screen) error {
+	if t.Omits(s) {
+		return t.without(t.Optional[0]).Write(s)
+	}
+	if t.Continues && s.Width != anyWidth {
+		if split, err := t.writeParts(s); split || err != nil {
+			return err
+		}
+	}
+	widths := t.widths(t.room(s))
+	var b strings.Builder
+	writeRow := func(cells []Cell) {
+		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
+		want := 0
+		for i, c := range cells {
+			text := printable.Fit(c.Text, widths[i])
+			if text != "" {
+				if i > 0 {
+					want = max(want, at+gap)
+				}
+				b.WriteString(strings.Repeat(" ", want-at))
+				b.WriteString(s.paint(text, c.Shade))
+				at = want + utf8.RuneCountInString(text)
+			}
+			want += min(widths[i], command.MaxColumn) + gap
+		}
+		b.WriteByte('\n')
+	}
+	if t.above == nil && !s.NoHeader {
+		writeRow(Words(t.Head...))
+	}
+	for _, r := range t.Rows {
+		writeRow(r)
+	}
+	_, err := io.WriteString(s.W, b.String())
+	return err
+}
+
+// ShadeOf returns the color for a state.
+func ShadeOf(state string) Shade {
+	switch state {
+	case wire.Present, wire.LifecycleRunning, wire.Ready:
+		return Good
+	case wire.Absent:
+		return Bad
+	case wire.Blocked, wire.LifecycleStopped, wire.LifecycleUnknown:
+		return Warning
+	}
+	return Plain
+}

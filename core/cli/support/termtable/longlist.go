@@ -1,0 +1,138 @@
+package termtable
+
+import (
+	"bytes"
+	"encoding/json"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need
+// TableMemory bytes.
+const (
+	tableRows   = 5000
+	TableMemory = 64 << 20
+)
+
+// LongList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
+// document that Call.Print would print. After an error, the document is left unterminated, so that no program
+// mistakes a partial list for a complete one.
+type LongList[T any] struct {
+	// Head is the enclosing document for --json. Its last field must be an empty array, into which the rows
+	// are inserted. Set Head before calling Add or End.
+	Head any
+
+	call      *command.Call
+	json      bool
+	count     int
+	text      bytes.Buffer  // JSON that was not printed yet
+	enc       *json.Encoder // writes to the "text" buffer
+	table     func([]T) *Grid
+	unprinted []T   // rows of the table that were not printed yet
+	memory    int   // approximate size of these rows, in bytes
+	printed   *Grid // the last batch of rows printed; supplies the column widths
+	isSplit   bool  // the table is printed in several batches
+}
+
+// NewLongList returns a list that prints in the format that the call asks for. table() lays out one batch of rows.
+func NewLongList[T any](c *command.Call, table func([]T) *Grid) *LongList[T] {
+	l := &LongList[T]{call: c, table: table, json: c.JSON}
+	l.enc = json.NewEncoder(&l.text)
+	l.enc.SetEscapeHTML(false)
+	if l.json {
+		l.enc.SetIndent("    ", "  ")
+	}
+	return l
+}
+
+// Add prints a row, possibly later. "memory" is the row's approximate size in bytes.
+func (l *LongList[T]) Add(row *T, memory int) (err error) {
+	l.count++
+	switch {
+	case l.call.JSONLines:
+		err = l.encode(row)
+	case l.json:
+		err = l.addElement(row)
+	default:
+		l.unprinted = append(l.unprinted, *row)
+		l.memory += memory
+	}
+	if err == nil && (len(l.unprinted) == tableRows || l.memory >= TableMemory || l.text.Len() >= 60<<10) {
+		l.isSplit = true
+		err = l.flush()
+	}
+	return err
+}
+
+// machineRow is a machine as a list prints it.
+type machineRow struct {
+	*wire.Machine
+	wire.MachineRef
+}
+
+// encode appends a row and a line break to the text.
+func (l *LongList[T]) encode(row any) error {
+	m, isMachine := row.(*wire.Machine)
+	if !isMachine {
+		return l.enc.Encode(row)
+	}
+	ref := wire.RefTo(m.ID, m.Name)
+	if l.json {
+		return l.enc.Encode(machineRow{m, ref})
+	}
+	l.text.Write(view.AppendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
+	return l.text.WriteByte('\n')
+}
+
+func (l *LongList[T]) addElement(row *T) error {
+	if l.count > 1 {
+		l.text.WriteByte(',')
+	} else {
+		if err := command.WriteJSON(&l.text, l.Head, true); err != nil {
+			return err
+		}
+		l.text.Truncate(l.text.Len() - len("]\n}\n"))
+	}
+	l.text.WriteString("\n    ")
+	err := l.encode(row)
+	l.text.Truncate(l.text.Len() - len("\n"))
+	return err
+}
+
+func (l *LongList[T]) flush() error {
+	if len(l.unprinted) == 0 {
+		_, err := l.text.WriteTo(l.call.Stdout.Lines())
+		return err
+	}
+	g := l.table(l.unprinted)
+	if l.isSplit { // all batches need the same columns
+		g.Optional = nil
+	}
+	g.Follow(l.printed)
+	clear(l.unprinted)
+	l.printed = g
+	l.unprinted = l.unprinted[:0]
+	l.memory = 0
+	return g.Write(Of(l.call))
+}
+
+// End finishes the output. err is the error from reading the list, if any. If the table has no rows, the
+// message in "empty" is printed instead.
+func (l *LongList[T]) End(err error, empty string) error {
+	switch {
+	case err != nil:
+		if l.call.JSONLines {
+			l.flush() // JSON Lines are useful even if the list is incomplete
+		}
+		return err
+	case l.json && l.count == 0:
+		return l.call.Print(l.Head)
+	case l.json:
+		l.text.WriteString("\n  ]\n}\n")
+	case !l.call.JSONLines && l.count == 0:
+		l.call.Notef("%s", empty)
+	}
+	return l.flush()
+}
