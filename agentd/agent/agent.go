@@ -37,30 +37,30 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/capacity"
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/facts"
 	"fleet.example/fleet/agentd/health"
+	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/outputupload"
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/session"
-	"fleet.example/fleet/agentd/shutdown"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/agentd/token"
-	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/sdk/timesync"
 )
@@ -75,7 +75,7 @@ const (
 
 // Agent is one run of agentd.
 type Agent struct {
-	Dirs    place.Dirs
+	Dirs    agentpath.Dirs
 	Version string
 	Log     hclog.Logger
 	LogFile *logfile.File
@@ -122,7 +122,7 @@ type Agent struct {
 	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
 	journalTried   <-chan struct{}              // see startedRunner
 	depotBlock     depotBlock
-	uploads        *upload.Uploader
+	uploads        *outputupload.Uploader
 	tokens         *token.Set
 	groups         *login.Groups
 	exiting        sync.Once // makes AwaitsGroups trigger the exit only once
@@ -257,9 +257,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.capacity.Soon()
 			a.health.Look()
 			a.probes.Recheck()
-			latch.Stop(a.Dirs).Persist()
-			latch.Drain(a.Dirs).Persist()
-			if checks == nil && !a.staysWhenStopped() && latch.Stop(a.Dirs).Present() {
+			stopfile.Stop(a.Dirs).Persist()
+			stopfile.Drain(a.Dirs).Persist()
+			if checks == nil && !a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present() {
 				return nil // the latch is on disk now, so the service manager will not restart agentd
 			}
 			a.stopIfLatched()
@@ -272,7 +272,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			}
 			next = action{kind: actionStop, reason: a.reason(), signal: true}
 			a.Log.Info("received a signal", "signal", sig.String(), "reason", next.reason)
-			a.sessions.NoteShutdown(shutdown.Underway)
+			a.sessions.NoteShutdown(hostshutdown.Underway)
 		case next = <-a.actions:
 		}
 		switch next.kind {
@@ -294,7 +294,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.Log.Info("the agent is stopped and sends no checks; its process keeps running, because otherwise the service manager would restart it")
 				continue
 			}
-			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !latch.Stop(a.Dirs).Present() {
+			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !stopfile.Stop(a.Dirs).Present() {
 				continue // a person has started the agent again during the final check
 			}
 			a.Log.Info("agentd is exiting", "reason", next.reason)
@@ -330,13 +330,13 @@ func (a *Agent) setUp(ctx context.Context) error {
 	if err := durable.Sweep(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot remove temporary files from the data directory", "error", err)
 	}
-	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
-	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
+	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.DrainFile))
+	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || stopfile.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
 	// Some service managers ignore the latch, and none sees a temporary latch, so agentd can be started even though a
 	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
-	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
-	a.boots = countBoot(a.Dirs.Data, shutdown.BootID())
+	a.latched.Store(a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present())
+	a.boots = countBoot(a.Dirs.Data, hostshutdown.BootID())
 	a.lookAtMount()
 	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
@@ -347,13 +347,13 @@ func (a *Agent) setUp(ctx context.Context) error {
 	// A system service needs no file that records the account's groups, because systemd always starts it with the
 	// current ones.
 	if !a.underSystemd("system") {
-		a.groups.File = filepath.Join(a.Dirs.Data, place.GroupsFile)
+		a.groups.File = filepath.Join(a.Dirs.Data, agentpath.GroupsFile)
 	}
 	if a.Sockets == nil {
 		a.Sockets = &Sockets{}
 	}
 	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
-	a.facts = &facts.Reader{Dir: filepath.Join(a.Dirs.Data, place.FactsDir), Log: a.Log}
+	a.facts = &facts.Reader{Dir: filepath.Join(a.Dirs.Data, agentpath.FactsDir), Log: a.Log}
 	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}
@@ -361,14 +361,14 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.setUpHealth()
 	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
 	a.capacity.Init()
-	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, place.SessionsDir), Run: a.Dirs.Runtime,
+	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
-	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
-	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
+	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
+	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
-	a.sessions.Activity = activity.In(a.Dirs.Data, a.Log)
+	a.sessions.Activity = activitylog.In(a.Dirs.Data, a.Log)
 	a.sessions.Halted = a.haltsOrders
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
@@ -459,7 +459,7 @@ func (a *Agent) findings() []wire.Blocker {
 	}
 	if e := a.loopErr.Load(); e != nil {
 		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to use none, run fleet install HOST --listen off"+
-			byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, place.ListenFile))+" && fleet restart MACHINE --or-order")
+			byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
 	return out
 }
@@ -467,7 +467,7 @@ func (a *Agent) findings() []wire.Blocker {
 // OrderAudience returns the value that orders for this machine are addressed to. The value proves knowledge of
 // the installation ID without revealing it (R37).
 func OrderAudience(data string) string {
-	b, err := durable.ReadPrivate(filepath.Join(data, place.InstallationFile), 256)
+	b, err := durable.ReadPrivate(filepath.Join(data, agentpath.InstallationFile), 256)
 	if err != nil {
 		return ""
 	}

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/release"
-	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -72,7 +72,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 
 // body returns the content of a check. It reads only memory, never the disk (R17).
 func (a *Agent) body() wire.CheckBody {
-	b := wire.CheckBody{Boot: shutdown.BootID(), Boots: a.boots, Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+	b := wire.CheckBody{Boot: hostshutdown.BootID(), Boots: a.boots, Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
 	// request but carry results from before that request.

@@ -7,14 +7,14 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestFirstCheckReportsSigners(t *testing.T) {
 	a := &Agent{Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
 	a.Dirs.Data, a.Dirs.Runtime = t.TempDir(), t.TempDir()
 	key := "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA dana\n"
-	if err := os.WriteFile(filepath.Join(a.Dirs.Data, place.SignersFile), []byte(key), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(a.Dirs.Data, agentpath.SignersFile), []byte(key), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.setUp(t.Context()); err != nil {

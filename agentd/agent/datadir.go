@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // byRepair ends the remedy of a blocker that holds ordinary orders.
@@ -27,14 +27,14 @@ func (a *Agent) replaced() bool {
 	}
 	was, wasErr := a.lockedDir.Stat()
 	is, isErr := os.Stat(a.Dirs.Data)
-	_, err := os.Stat(filepath.Join(a.Dirs.Data, place.InstallationFile))
+	_, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.InstallationFile))
 	return errors.Join(wasErr, isErr, err) == nil && !os.SameFile(was, is)
 }
 
 // fillReserve keeps room for the journal at its present size. Only the probes' goroutine calls it.
 func (a *Agent) fillReserve() {
 	var size int64
-	for _, name := range []string{place.OrdersFile, place.TeamChainFile} {
+	for _, name := range []string{agentpath.OrdersFile, agentpath.TeamChainFile} {
 		if info, err := os.Stat(filepath.Join(a.Dirs.Data, name)); err == nil {
 			size += info.Size()
 		}

@@ -10,25 +10,25 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestOnlyNewInstallationReplacesDataDirectory(t *testing.T) { // R29
 	data := t.TempDir()
-	a := &Agent{Dirs: place.Dirs{Data: data}, Log: hclog.NewNullLogger()}
+	a := &Agent{Dirs: agentpath.Dirs{Data: data}, Log: hclog.NewNullLogger()}
 	unlock, err := a.lock(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unlock()
-	install := func() error { return os.WriteFile(filepath.Join(data, place.InstallationFile), nil, 0o600) }
+	install := func() error { return os.WriteFile(filepath.Join(data, agentpath.InstallationFile), nil, 0o600) }
 	expect := func(when string, err error, want bool) {
 		if err != nil || a.replaced() != want {
 			t.Errorf("%s: replaced %v, error %v", when, a.replaced(), err)
 		}
 	}
 	expect("at first", install(), false)
-	expect("without the lock file", os.Remove(filepath.Join(data, place.LockFile)), false)
+	expect("without the lock file", os.Remove(filepath.Join(data, agentpath.LockFile)), false)
 	expect("without the directory", os.RemoveAll(data), false)
 	expect("after a new install", errors.Join(os.Mkdir(data, 0o700), install()), true)
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/volatile"
 )
 
@@ -21,7 +21,7 @@ func countBoot(data, boot string) int64 {
 	if boot == "" {
 		return 0
 	}
-	file := filepath.Join(data, place.BootsFile)
+	file := filepath.Join(data, agentpath.BootsFile)
 	text, _ := durable.ReadPrivate(file, 256) // without a usable file, the count begins again
 	number, last, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
 	count, _ := strconv.ParseInt(number, 10, 32)

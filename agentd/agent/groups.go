@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // underSystemd reports whether systemd has started this process, in the given scope.
@@ -35,7 +35,7 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	a.exiting.Do(func() {
 		a.Log.Info("the account's groups have changed; exiting so that systemd restarts agentd with the new groups")
 		// The file makes `agentd login` wait for the restart. Writing it is best effort.
-		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600)
+		os.WriteFile(filepath.Join(a.Dirs.Runtime, agentpath.RestartingFile), nil, 0o600)
 		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
 	})
 	return true

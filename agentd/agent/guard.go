@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/agentd/compat"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/install/crashguard"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // trialPoll is how often a version on trial looks whether it has become current.
@@ -22,7 +22,7 @@ const trialPoll = 2 * time.Second
 // keepGuard repairs the guard's script, and adds the guard to a service that was started without it. A version on trial
 // changes nothing.
 func (a *Agent) keepGuard(ctx context.Context) {
-	installed := filepath.Base(filepath.Dir(a.programs)) == place.VersionsDir
+	installed := filepath.Base(filepath.Dir(a.programs)) == agentpath.VersionsDir
 	if a.record.Manager == "" || !installed {
 		return
 	}
@@ -33,12 +33,12 @@ func (a *Agent) keepGuard(ctx context.Context) {
 		case <-time.After(trialPoll):
 		}
 	}
-	if err := guard.Repair(a.Dirs.Data); err != nil {
+	if err := crashguard.Repair(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot write the guard's script", "error", err)
 		return
 	}
-	needsRoot := a.record.Scope == place.System && os.Geteuid() != 0
-	if guard.Active(a.Dirs.Data) || needsRoot || !guard.RunBy(a.record.Manager) {
+	needsRoot := a.record.Scope == agentpath.System && os.Geteuid() != 0
+	if crashguard.Active(a.Dirs.Data) || needsRoot || !crashguard.RunBy(a.record.Manager) {
 		return
 	}
 	err := compat.AddGuard(ctx, filepath.Join(a.programs, artifact.Plugins), a.Dirs.Data, a.Dirs.Runtime, a.Account.Environ(a.Getenv))
@@ -49,18 +49,18 @@ func (a *Agent) keepGuard(ctx context.Context) {
 
 // isCurrent reports whether this process runs the version that the link `current` names.
 func (a *Agent) isCurrent() bool {
-	to, err := os.Readlink(filepath.Join(a.Dirs.Data, place.CurrentLink))
+	to, err := os.Readlink(filepath.Join(a.Dirs.Data, agentpath.CurrentLink))
 	return err == nil && filepath.Base(to) == filepath.Base(a.programs)
 }
 
 // returnBlocker returns a warning if this version runs because the guard or a failed update has left another one.
 func (a *Agent) returnBlocker() *wire.Blocker {
-	r := guard.LastReturn(a.Dirs.Data)
+	r := crashguard.LastReturn(a.Dirs.Data)
 	if r == nil || !a.isCurrent() {
 		return nil
 	}
 	left := r.From
-	versions := filepath.Join(a.Dirs.Data, place.VersionsDir)
+	versions := filepath.Join(a.Dirs.Data, agentpath.VersionsDir)
 	installed, _ := os.ReadDir(versions) // without the directory, the warning has the version's hash
 	for _, dir := range installed {
 		if strings.HasPrefix(dir.Name(), r.From) {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // healthWait is how long a person who asks for the probes waits for the health checks.
@@ -20,8 +20,8 @@ const healthWait = 10 * time.Second
 
 func (a *Agent) setUpHealth() {
 	a.health = &health.Keeper{
-		Dir:    filepath.Join(a.Dirs.Data, place.ChecksDir),
-		Note:   filepath.Join(a.Dirs.Data, place.FailingChecksFile),
+		Dir:    filepath.Join(a.Dirs.Data, agentpath.ChecksDir),
+		Note:   filepath.Join(a.Dirs.Data, agentpath.FailingChecksFile),
 		Run:    a.runHealthCheck,
 		Others: releaseChecks{a}.all,
 		Paused: a.latched.Load,

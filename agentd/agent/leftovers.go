@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -27,5 +27,5 @@ func (a *Agent) leftoverBlocker() *wire.Blocker {
 
 // CleanCommand returns the shell command that removes what orders have left. Unlike `sudo rm`, it stops at mount points.
 func CleanCommand(data string) string {
-	return printable.Shell("sudo", filepath.Join(data, place.CurrentLink, "agentd"), "clean", "--data", data)
+	return printable.Shell("sudo", filepath.Join(data, agentpath.CurrentLink, "agentd"), "clean", "--data", data)
 }

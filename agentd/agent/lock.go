@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/filelock"
-	"fleet.example/fleet/core/system/place"
 )
 
 // lock makes sure that only one agentd uses the data directory.
@@ -18,7 +18,7 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 	// Retry for a few seconds: an exiting agentd may still hold the lock, or the host may be temporarily out of
 	// file descriptors.
 	deadline := time.Now().Add(8 * time.Second)
-	path := filepath.Join(a.Dirs.Data, place.LockFile)
+	path := filepath.Join(a.Dirs.Data, agentpath.LockFile)
 	f, err := openLock(path)
 	for (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && time.Now().Before(deadline) {
 		select {

@@ -10,12 +10,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestAgentStartsWithoutUsableLockFile(t *testing.T) { // R29
-	a := &Agent{Dirs: place.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger()}
-	if err := os.Mkdir(filepath.Join(a.Dirs.Data, place.LockFile), 0o700); err != nil {
+	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger()}
+	if err := os.Mkdir(filepath.Join(a.Dirs.Data, agentpath.LockFile), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	unlock, err := a.lock(t.Context())
@@ -36,7 +36,7 @@ func TestAgentWaitsForFreeFileDescriptorToLock(t *testing.T) { // R29
 		}
 	}
 	defer restore()
-	a := &Agent{Dirs: place.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger()}
+	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger()}
 	for _, freed := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 0, Max: was.Max}); err != nil {
@@ -51,7 +51,7 @@ func TestAgentWaitsForFreeFileDescriptorToLock(t *testing.T) { // R29
 				t.Fatal(err)
 			}
 			defer unlock()
-			if _, err := os.Stat(filepath.Join(a.Dirs.Data, place.LockFile)); freed && err != nil {
+			if _, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.LockFile)); freed && err != nil {
 				t.Error("the agent did not lock the directory:", err)
 			}
 		})

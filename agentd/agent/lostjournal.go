@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
@@ -23,7 +23,7 @@ type journalNote struct {
 // noteJournal compares the journal's key with that of the last run. "damaged" means that agentd has just replaced a
 // damaged journal.
 func (a *Agent) noteJournal(recipient string, damaged bool) {
-	file := filepath.Join(a.Dirs.Data, place.OrdersNoteFile)
+	file := filepath.Join(a.Dirs.Data, agentpath.OrdersNoteFile)
 	var note journalNote
 	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
 		note = journalNote{}
@@ -46,7 +46,7 @@ func (a *Agent) noteJournal(recipient string, damaged bool) {
 // keepJournal calls mendJournal if the journal's file has changed. It costs an idle agent one system call. Only findings
 // calls it, so calls do not overlap.
 func (a *Agent) keepJournal() {
-	now, err := os.Stat(filepath.Join(a.Dirs.Data, place.OrdersFile))
+	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrdersFile))
 	was := a.journalSeen
 	if err == nil && was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime()) {
 		return
@@ -73,7 +73,7 @@ func (a *Agent) mendJournal() (intact bool) {
 			a.ordersErr.Store(&problem)
 			return false
 		}
-		a.noteRepairs([]string{place.OrdersFile}, nil)
+		a.noteRepairs([]string{agentpath.OrdersFile}, nil)
 	}
 	a.ordersErr.Store(nil)
 	return true

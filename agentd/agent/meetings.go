@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // meetingGrace is how long after its life a meeting that has not ended by itself is cut off.
@@ -51,7 +51,7 @@ func (s *orderSessions) startMeeting(ctx context.Context, o *wire.Order, id stri
 
 // meetingsOff reports whether the machine's owner has turned meetings off.
 func (a *Agent) meetingsOff() bool {
-	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.NoMeetingsFile))
+	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.NoMeetingsFile))
 	return err == nil
 }
 

@@ -10,11 +10,11 @@ import (
 	address "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
-// oneTimeKey is the content of place.OneTimeKeyFile (R7).
+// oneTimeKey is the content of agentpath.OneTimeKeyFile (R7).
 type oneTimeKey struct {
 	Address string `json:"address"`
 	Key     string `json:"key"`
@@ -39,7 +39,7 @@ func AdoptOneTime(data string, admission *join.Admission, own address.Address) (
 	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLife + 24*time.Hour)}
 	content, err := json.Marshal(oneTimeKey{public.Address.String(), oneTime.Key.Reveal(), own.String(), until})
 	if err == nil {
-		err = durable.WriteFile(filepath.Join(data, place.OneTimeKeyFile), content, 0o600)
+		err = durable.WriteFile(filepath.Join(data, agentpath.OneTimeKeyFile), content, 0o600)
 	}
 	return keys, err
 }
@@ -58,7 +58,7 @@ func OwnKeys(data string, own address.Address) (join.Keys, error) {
 
 // readOneTimeKey returns the one-time key and its address, or a nil key. It removes a key that has expired.
 func readOneTimeKey(data string, own address.Address, now time.Time) (address.Address, order.Opener) {
-	file := filepath.Join(data, place.OneTimeKeyFile)
+	file := filepath.Join(data, agentpath.OneTimeKeyFile)
 	var kept oneTimeKey
 	content, err := durable.ReadPrivate(file, 1<<10)
 	if err != nil || json.Unmarshal(content, &kept) != nil {

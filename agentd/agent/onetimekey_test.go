@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	address "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // The admission is from the machine's future, as on a board that has booted in 1970.
@@ -20,7 +20,7 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 		t.Fatal(err)
 	}
 	data, own := t.TempDir(), address.Address{Audience: "audience", Recipient: "recipient"}
-	if err := os.WriteFile(filepath.Join(data, place.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	trueTime := time.Now().AddDate(50, 0, 0)

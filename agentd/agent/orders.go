@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/clock"
+	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/signers"
 	address "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // journalWithin is how long after the start a request waits for the journal, so that a hung disk does not silence the socket.
@@ -36,7 +36,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
 		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
-		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
+		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey}
 	r.Gate = NewGate(a.Dirs.Data, j, a.store.Machine, func() time.Time { return a.clocks().Earliest() })
 	r.Gate.Lists = a.teamLists(ctx)
@@ -83,7 +83,7 @@ func (a *Agent) startedRunner() *order.Runner {
 // if the context ends first.
 func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 	for {
-		file := filepath.Join(a.Dirs.Data, place.OrdersFile)
+		file := filepath.Join(a.Dirs.Data, agentpath.OrdersFile)
 		_, absent := os.Lstat(file)
 		j, created, err := order.Open(order.Disk(file))
 		if err == nil {
@@ -238,7 +238,7 @@ func (existing) Replace([]byte) error {
 // OrderRecipient returns the public key for encrypting orders to this machine. It reads the key from the order
 // journal, which it creates if necessary.
 func OrderRecipient(data string) (string, error) {
-	j, _, err := order.Open(existing{order.Disk(filepath.Join(data, place.OrdersFile))})
+	j, _, err := order.Open(existing{order.Disk(filepath.Join(data, agentpath.OrdersFile))})
 	if err != nil {
 		return "", err
 	}

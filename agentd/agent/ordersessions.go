@@ -7,13 +7,13 @@ import (
 	"math"
 	"time"
 
-	"fleet.example/fleet/agentd/carry"
+	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/orderrun"
+	"fleet.example/fleet/agentd/outputupload"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/session"
-	"fleet.example/fleet/agentd/shutdown"
-	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
@@ -23,7 +23,7 @@ import (
 type orderSessions struct {
 	sessions   *session.Manager
 	workspaces *workspace.Manager
-	uploads    *upload.Uploader
+	uploads    *outputupload.Uploader
 	route      func() depot.Route
 	data       string // the data directory
 	runtime    string // the runtime directory
@@ -86,27 +86,27 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	}
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	if o.Phases != nil && o.Phases.Reboot {
-		if err := shutdown.CanReboot(ctx); err != nil {
+		if err := hostshutdown.CanReboot(ctx); err != nil {
 			s.sessions.Log.Warn("the agent's account cannot reboot this machine", "order", o.ID)
 			return cmp.Or(ctx.Err(), error(&order.NotStarted{State: wire.OrderRefused, Code: wire.OrderCannotReboot}))
 		}
 	}
 	// Ask only here and not before each claim, because the question starts programs.
-	isShuttingDown := shutdown.Pending
+	isShuttingDown := hostshutdown.Pending
 	if o.Repair { // it may be the order that calls a scheduled shutdown off
-		isShuttingDown = shutdown.Underway
+		isShuttingDown = hostshutdown.Underway
 	}
 	if isShuttingDown(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
 	signer := order.SignerOf(ctx)
-	setting := carry.Setting{
+	setting := orderrun.Setting{
 		Each:   each,
 		Route:  s.route(),
 		Expiry: s.expiryOf(o, signer),
-		Fence:  carry.FenceFor(signer, s.data, s.runtime),
+		Fence:  orderrun.FenceFor(signer, s.data, s.runtime),
 		Checks: s.checks.forCarrier(ctx, o, req),
-		Keys: &carry.Keys{Data: wire.Exact(s.data), Audience: OrderAudience(s.data), Release: o.Release,
+		Keys: &orderrun.Keys{Data: wire.Exact(s.data), Audience: OrderAudience(s.data), Release: o.Release,
 			Fingerprints: []string{signer.Fingerprint, authorOf(o, signer)}},
 	}
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{
@@ -116,8 +116,8 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Timeout: timeout,
 		Alone:   o.Alone,
 		Repair:  o.Repair,
-		Upload:  upload.TicketFor(o),
-		Carry:   carry.PlanFor(o, setting),
+		Upload:  outputupload.TicketFor(o),
+		Carry:   orderrun.PlanFor(o, setting),
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },
 	})

@@ -6,12 +6,12 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/agentd/carry"
+	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/orderrun"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // askVersionWithin is how long another version of agentd may take to say whether it knows phases.
@@ -28,7 +28,7 @@ func (a *Agent) continueOrders(j *order.Journal) {
 
 // haltsOrders reports whether an interrupted order must wait. During a shutdown it would be cut off again, and a stopped
 // agent would fail its verification.
-func (a *Agent) haltsOrders() bool { return a.latched.Load() || shutdown.Underway(time.Now()) }
+func (a *Agent) haltsOrders() bool { return a.latched.Load() || hostshutdown.Underway(time.Now()) }
 
 // canFinishOrders returns an error if an order is unfinished, and the installed version could not continue it.
 func (a *Agent) canFinishOrders(artifact string) error {
@@ -37,7 +37,7 @@ func (a *Agent) canFinishOrders(artifact string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), askVersionWithin)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, place.VersionsDir, artifact, "agentd"), shim.CarryVerb, carry.Question)
+	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"), shim.CarryVerb, orderrun.Question)
 	cmd.Env = []string{}
 	if cmd.Run() != nil {
 		return wire.Refuse(wire.CodeConflict, "an order with phases has not ended, and version %s could not continue it", artifact[:12])

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -34,7 +34,7 @@ func (a *Agent) writeFacts() {
 			facts.ClockOffsetMS = new(float64(off.Microseconds()) / 1000)
 		}
 	}
-	path := filepath.Join(a.Dirs.Data, place.FactsFile)
+	path := filepath.Join(a.Dirs.Data, agentpath.FactsFile)
 	written := a.factsWritten.Load()
 	isRecent := written != nil && time.Since(*written) < rewriteFactsAfter
 	if isRecent && unix.Access(a.Dirs.Data, unix.W_OK) == nil && hasFacts(path, facts) {

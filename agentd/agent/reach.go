@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // A change is verified only if the agent would also reach the plane after its next start (R47). A running agent cannot
@@ -60,8 +60,8 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 }
 
 func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) error {
-	if filepath.Base(filepath.Dir(a.programs)) == place.VersionsDir { // the service starts the program through this link
-		if _, err := exec.LookPath(filepath.Join(a.Dirs.Data, place.CurrentLink, "agentd")); err != nil {
+	if filepath.Base(filepath.Dir(a.programs)) == agentpath.VersionsDir { // the service starts the program through this link
+		if _, err := exec.LookPath(filepath.Join(a.Dirs.Data, agentpath.CurrentLink, "agentd")); err != nil {
 			return fmt.Errorf("the agent could not start again: %w", err)
 		}
 	}

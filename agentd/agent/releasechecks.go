@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/agentd/carry"
 	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/orderrun"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
@@ -53,11 +53,11 @@ func (a releaseChecks) of(o *wire.Order, req wire.SessionRequest) *release.Check
 }
 
 // forCarrier returns the checks that the carrier of an order runs, or nil unless the order has a release and phases.
-func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.SessionRequest) *carry.Checks {
+func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.SessionRequest) *orderrun.Checks {
 	if o.Release == nil || o.Phases == nil {
 		return nil
 	}
-	checks := &carry.Checks{EachDir: wire.Exact(a.releases.EachDir(req.ID))}
+	checks := &orderrun.Checks{EachDir: wire.Exact(a.releases.EachDir(req.ID))}
 	if own := a.of(o, req); own != nil {
 		checks.Own = a.lastingForm(ctx, req.ID, own)
 	}
@@ -81,12 +81,12 @@ func (a releaseChecks) adopt(o *wire.Order, signer wire.Signer) {
 }
 
 // lastingForm has the variables and the directory of the check's order, but not the order's files.
-func (a releaseChecks) lastingForm(ctx context.Context, session string, c *release.Check) *carry.Check {
+func (a releaseChecks) lastingForm(ctx context.Context, session string, c *release.Check) *orderrun.Check {
 	dir := a.Account.Expand(string(c.Dir))
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(a.Account.Home, dir)
 	}
-	lasting := &carry.Check{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
+	lasting := &orderrun.Check{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
 	for _, variable := range a.checkEnviron(ctx) {
 		lasting.Env = append(lasting.Env, wire.Exact(variable))
 	}
@@ -97,7 +97,7 @@ func (a releaseChecks) lastingForm(ctx context.Context, session string, c *relea
 }
 
 // load returns the check of a version, or an order.NotStarted error if the check must not start.
-func (a releaseChecks) load(ctx context.Context, v release.Version) (*carry.Check, error) {
+func (a releaseChecks) load(ctx context.Context, v release.Version) (*orderrun.Check, error) {
 	c, _, err := a.releases.ReadCheck(v)
 	if err == nil && c.Author() != "" {
 		err = order.CheckAuthor(a.readableSigners, OrderAudience(a.Dirs.Data), c.Author(), &v.ReleaseMark, a.clocks())

@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func (a *Agent) setUpReleases() {
 	a.releases = &release.Keeper{
-		File: filepath.Join(a.Dirs.Data, place.ReleasesFile),
-		Dir:  filepath.Join(a.Dirs.Data, place.ReleaseChecksDir),
+		File: filepath.Join(a.Dirs.Data, agentpath.ReleasesFile),
+		Dir:  filepath.Join(a.Dirs.Data, agentpath.ReleaseChecksDir),
 		Changed: func() {
 			a.health.Refresh()
 			a.checkSoon()

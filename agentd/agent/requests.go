@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/logtext"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // answerer handles one kind of request from the plane (R16).
@@ -100,7 +100,7 @@ func (a *Agent) answerLogs(ctx context.Context) {
 
 // answerLog uploads the log, unless an earlier run of agentd has already answered the same request.
 func (a *Agent) answerLog(ctx context.Context, r request) error {
-	note, value := filepath.Join(a.Dirs.Data, place.LogRequestFile), r.at.UTC().Format(time.RFC3339Nano)+"\n"
+	note, value := filepath.Join(a.Dirs.Data, agentpath.LogRequestFile), r.at.UTC().Format(time.RFC3339Nano)+"\n"
 	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // The secret of the signing key has a file of its own, so it outlasts the journal of orders. The key also depends on the
@@ -25,7 +25,7 @@ func isSeed(content []byte) bool {
 var errSeedDamaged = errors.New("the signing key is damaged")
 
 func readSeed(data string) (secret.Text, error) {
-	content, err := durable.ReadPrivate(filepath.Join(data, place.SigningKeyFile), 256)
+	content, err := durable.ReadPrivate(filepath.Join(data, agentpath.SigningKeyFile), 256)
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the signing key: %w", err)
 	}
@@ -50,7 +50,7 @@ func createSigningKey(data string) error {
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errSeedDamaged) {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(data, place.SigningKeyFile), []byte(secret.New(seedPrefix).Reveal()+"\n"), 0o600)
+	return durable.WriteFile(filepath.Join(data, agentpath.SigningKeyFile), []byte(secret.New(seedPrefix).Reveal()+"\n"), 0o600)
 }
 
 // signingKey returns the machine's key, or nil. It derives the key at the first use, which saves an idle agent memory.

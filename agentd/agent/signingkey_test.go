@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
@@ -30,16 +30,16 @@ func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
 		}
 		return key.Public()
 	}
-	write(place.InstallationFile, strings.Repeat("ab", 16))
+	write(agentpath.InstallationFile, strings.Repeat("ab", 16))
 	first := load()
 	if load() != first {
 		t.Error("a restart has changed the key")
 	}
-	write(place.SigningKeyFile, "")
+	write(agentpath.SigningKeyFile, "")
 	if load() != first {
 		t.Error("the key has not come back from its copy")
 	}
-	write(place.InstallationFile, strings.Repeat("cd", 16))
+	write(agentpath.InstallationFile, strings.Repeat("cd", 16))
 	if load() == first {
 		t.Error("another installation has the same key")
 	}

@@ -16,11 +16,11 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/signers"
-	"fleet.example/fleet/agentd/spare"
+	"fleet.example/fleet/agentd/statebackup"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -28,25 +28,25 @@ import (
 // of orders and the lists of signers never come back from one, because that could repeat an order or a removed key. The
 // records of removed keys, of a team's last list and of releases do, because they only forbid. The latches need none, because
 // only their presence counts, and removing one is how a person ends it.
-var spared = []spare.File{
+var spared = []statebackup.File{
 	{Name: credential.CurrentFile, Valid: credential.IsCredential, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
 	{Name: credential.PlaneFile, Valid: credential.IsPlane, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
 	{Name: certificate.CurrentFile, Valid: certificate.IsKey, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
-	{Name: place.InstallationFile, Valid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
-	{Name: place.SigningKeyFile, Valid: isSeed},
+	{Name: agentpath.InstallationFile, Valid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
+	{Name: agentpath.SigningKeyFile, Valid: isSeed},
 	{Name: proxy.File, Valid: json.Valid},
-	{Name: place.ServiceFile, Valid: json.Valid},
-	{Name: place.LoginFile, Valid: json.Valid},
-	{Name: place.RemovedSignersFile, Valid: json.Valid},
-	{Name: place.TeamListFile, Valid: json.Valid},
-	{Name: place.ReleasesFile, Valid: json.Valid},
-	{Name: place.HostFile, Valid: isHostLine},
-	{Name: place.ListenFile, Valid: isNotEmpty, Optional: true},
-	{Name: place.SkippedVersionFile, Valid: isNotEmpty, Optional: true},
+	{Name: agentpath.ServiceFile, Valid: json.Valid},
+	{Name: agentpath.LoginFile, Valid: json.Valid},
+	{Name: agentpath.RemovedSignersFile, Valid: json.Valid},
+	{Name: agentpath.TeamListFile, Valid: json.Valid},
+	{Name: agentpath.ReleasesFile, Valid: json.Valid},
+	{Name: agentpath.HostFile, Valid: isHostLine},
+	{Name: agentpath.ListenFile, Valid: isNotEmpty, Optional: true},
+	{Name: agentpath.SkippedVersionFile, Valid: isNotEmpty, Optional: true},
 	{Name: enroll.SignersFile, Valid: isSignerList, ReportOnly: true},
-	{Name: place.SignersFile, Valid: isSignerList, ReportOnly: true},
-	{Name: place.OrderSignersFile, Valid: isSignerList, ReportOnly: true},
-	{Name: place.LimitedSignersFile, Valid: isSignerList, ReportOnly: true},
+	{Name: agentpath.SignersFile, Valid: isSignerList, ReportOnly: true},
+	{Name: agentpath.OrderSignersFile, Valid: isSignerList, ReportOnly: true},
+	{Name: agentpath.LimitedSignersFile, Valid: isSignerList, ReportOnly: true},
 }
 
 func isInstallationID(content []byte) bool {
@@ -63,13 +63,13 @@ func isHostLine(content []byte) bool {
 // serviceScripts lists the scripts in the data directory through which a service manager starts the agent, and those of
 // which only a copy is left. Only a running agent can repair them. An installer stops the agent before it removes a
 // script, and records the new service before it starts the agent again.
-func serviceScripts(data string) (scripts []spare.File) {
-	entries, _ := os.ReadDir(filepath.Join(data, place.ServiceDir)) // most service managers have no such directory
+func serviceScripts(data string) (scripts []statebackup.File) {
+	entries, _ := os.ReadDir(filepath.Join(data, agentpath.ServiceDir)) // most service managers have no such directory
 	for _, entry := range entries {
-		name := filepath.Join(place.ServiceDir, strings.TrimSuffix(entry.Name(), spare.Suffix))
+		name := filepath.Join(agentpath.ServiceDir, strings.TrimSuffix(entry.Name(), statebackup.Suffix))
 		isScript := filepath.Ext(name) == ".sh" || filepath.Ext(name) == ".run"
-		if isScript && !slices.ContainsFunc(scripts, func(f spare.File) bool { return f.Name == name }) {
-			scripts = append(scripts, spare.File{Name: name, Valid: isNotEmpty, Witnesses: []string{place.ServiceFile}})
+		if isScript && !slices.ContainsFunc(scripts, func(f statebackup.File) bool { return f.Name == name }) {
+			scripts = append(scripts, statebackup.File{Name: name, Valid: isNotEmpty, Witnesses: []string{agentpath.ServiceFile}})
 		}
 	}
 	return scripts
@@ -81,8 +81,8 @@ func isSignerList(content []byte) bool {
 }
 
 // Repair repairs the damaged files in the data directory from their copies, and updates the other copies.
-func Repair(data string) (spare.Result, error) {
-	return spare.Keep(data, slices.Concat(spared, serviceScripts(data)), credential.Dir(data).Lock)
+func Repair(data string) (statebackup.Result, error) {
+	return statebackup.Keep(data, slices.Concat(spared, serviceScripts(data)), credential.Dir(data).Lock)
 }
 
 // repairShownFor is how long the plane shows that a file was repaired, unless agentd restarts.
@@ -152,12 +152,12 @@ func (a *Agent) signersRemedy(damaged []string) string {
 	const install = "run fleet install HOST --signers FILE"
 	lost := slices.Concat(damaged, signers.Unreadable(a.Dirs.Data))
 	slices.Sort(lost)
-	if len(lost) == 0 || slices.Contains(lost, place.SignersFile) {
+	if len(lost) == 0 || slices.Contains(lost, agentpath.SignersFile) {
 		return install + "; without SSH, run agentd enroll --signers FILE on the machine"
 	}
 	remove := []string{"rm", "-f"}
 	for _, name := range slices.Compact(lost) {
-		remove = append(remove, name, name+spare.Suffix)
+		remove = append(remove, name, name+statebackup.Suffix)
 	}
 	return install + "; without SSH, drop the list and then add its keys again: fleet run MACHINE --repair --dir " +
 		printable.Shell(a.Dirs.Data) + " -- " + printable.Shell(remove...)
@@ -178,7 +178,7 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 			Detail: "a list of signers is damaged or missing, so the machine may refuse keys that it should accept: " + strings.Join(damaged, ", "),
 			Remedy: a.signersRemedy(damaged)})
 	}
-	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, place.InstallationFile))
+	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, agentpath.InstallationFile))
 	if err == nil && !isInstallationID(id) {
 		out = append(out, wire.Blocker{Code: "installation_damaged", Severity: wire.SeverityBlock,
 			Detail: "the file installation is damaged and has no usable copy, so the machine refuses all orders",

@@ -14,12 +14,12 @@ import (
 
 	"fleet.example/fleet/agentd/api"
 	"fleet.example/fleet/agentd/files"
-	"fleet.example/fleet/agentd/latch"
-	"fleet.example/fleet/agentd/shutdown"
+	"fleet.example/fleet/agentd/hostshutdown"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/agentd/watch"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 const sockRetry = 15 * time.Second
@@ -36,10 +36,10 @@ func (a *Agent) serve(ctx context.Context) {
 	beside.Go(func() { a.serveLoopback(ctx, s) })
 	beside.Go(func() { a.workspaces.SweepKept(ctx) })
 	for ctx.Err() == nil {
-		agent, err := api.Listen(filepath.Join(a.Dirs.Runtime, place.AgentSocket), a.Sockets.Take(place.AgentSocket))
+		agent, err := api.Listen(filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket), a.Sockets.Take(agentpath.AgentSocket))
 		var mint *api.Listener
 		if err == nil {
-			if mint, err = api.Listen(filepath.Join(a.Dirs.Runtime, place.MintSocket), a.Sockets.Take(place.MintSocket)); err != nil {
+			if mint, err = api.Listen(filepath.Join(a.Dirs.Runtime, agentpath.MintSocket), a.Sockets.Take(agentpath.MintSocket)); err != nil {
 				agent.Close()
 			}
 		}
@@ -64,8 +64,8 @@ func (a *Agent) serve(ctx context.Context) {
 		wg.Go(func() { api.Serve(sctx, s.MintServer(), mint, handOver); cancel() })
 		wg.Go(func() { a.guardSockets(sctx); cancel() })
 		wg.Wait()
-		a.Sockets.Put(place.AgentSocket, agent.Left())
-		a.Sockets.Put(place.MintSocket, mint.Left())
+		a.Sockets.Put(agentpath.AgentSocket, agent.Left())
+		a.Sockets.Put(agentpath.MintSocket, mint.Left())
 	}
 }
 
@@ -77,7 +77,7 @@ const loopbackName = "loopback"
 func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 	addr := a.Listen
 	if addr == "" {
-		b, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, place.ListenFile), 256)
+		b, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.ListenFile), 256)
 		if err != nil {
 			a.Sockets.Take(loopbackName).Close()
 			if !errors.Is(err, fs.ErrNotExist) {
@@ -143,7 +143,7 @@ func (a *Agent) guardSockets(ctx context.Context) {
 				a.send(action{kind: actionLeave})
 				continue
 			}
-			for _, name := range []string{place.AgentSocket, place.MintSocket} {
+			for _, name := range []string{agentpath.AgentSocket, agentpath.MintSocket} {
 				if _, err := os.Lstat(filepath.Join(a.Dirs.Runtime, name)); err != nil {
 					a.Log.Warn("a socket file has disappeared; creating it again", "error", err)
 					return
@@ -181,7 +181,7 @@ func (a *Agent) Status() wire.AgentStatus {
 	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Latched: a.latched.Load(), Machine: st.Machine,
 		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.started), Plane: st.Plane, Credential: st.State,
 		Generation: st.Generation, Sessions: a.sessions.Running(), Draining: a.draining.Load(),
-		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, place.AgentSocket)}
+		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
 	if at := a.loopback.Load(); at != nil {
 		s.Listen = *at
 	}
@@ -196,7 +196,7 @@ func (a *Agent) Status() wire.AgentStatus {
 	case st.Revoked:
 		s.State = "revoked"
 	}
-	if dir, id := filepath.Split(a.programs); filepath.Base(dir) == place.VersionsDir {
+	if dir, id := filepath.Split(a.programs); filepath.Base(dir) == agentpath.VersionsDir {
 		s.Artifact = id
 	}
 	s.Blockers, s.Probed = a.probes.Blockers()
@@ -218,7 +218,7 @@ func (a *Agent) Stop(reason string) error {
 		a.mu.Unlock()
 		return nil
 	}
-	if err := latch.Stop(a.Dirs).Set(); err != nil {
+	if err := stopfile.Stop(a.Dirs).Set(); err != nil {
 		return err
 	}
 	a.stopIfLatched()
@@ -227,7 +227,7 @@ func (a *Agent) Stop(reason string) error {
 
 // stopIfLatched stops the agent if the latch exists.
 func (a *Agent) stopIfLatched() {
-	if latch.Stop(a.Dirs).Present() && !a.latched.Swap(true) {
+	if stopfile.Stop(a.Dirs).Present() && !a.latched.Swap(true) {
 		a.Log.Info("a person stopped this agent")
 		a.send(action{kind: actionStop, reason: wire.ReasonPerson})
 	}
@@ -248,7 +248,7 @@ func (a *Agent) restartReason() string {
 	if reason := a.announced(); reason != "" {
 		return reason
 	}
-	next, err := filepath.EvalSymlinks(filepath.Join(a.Dirs.Data, place.CurrentLink))
+	next, err := filepath.EvalSymlinks(filepath.Join(a.Dirs.Data, agentpath.CurrentLink))
 	if err == nil && next != a.programs {
 		return wire.ReasonHandoff
 	}
@@ -260,10 +260,10 @@ func (a *Agent) reason() string {
 	if reason := a.announced(); reason != "" {
 		return reason
 	}
-	if latch.Stop(a.Dirs).Present() { // `agentd stop` creates the latch before the service manager sends the signal
+	if stopfile.Stop(a.Dirs).Present() { // `agentd stop` creates the latch before the service manager sends the signal
 		return wire.ReasonPerson
 	}
-	if shutdown.Rebooting() {
+	if hostshutdown.Rebooting() {
 		return wire.ReasonReboot
 	}
 	return wire.ReasonSignal
@@ -271,7 +271,7 @@ func (a *Agent) reason() string {
 
 // Start removes the latch and starts the checks again.
 func (a *Agent) Start() error {
-	if err := latch.Stop(a.Dirs).Clear(); err != nil {
+	if err := stopfile.Stop(a.Dirs).Clear(); err != nil {
 		return err
 	}
 	a.send(action{kind: actionStart})
@@ -299,7 +299,7 @@ func (a *Agent) Update(artifact string, within time.Duration) error {
 	if !artifactID.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
 	}
-	st, err := os.Stat(filepath.Join(a.Dirs.Data, place.VersionsDir, artifact, "agentd"))
+	st, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"))
 	if err != nil || !st.Mode().IsRegular() || st.Mode()&0o100 == 0 {
 		return fmt.Errorf("version %s is not installed on this machine", artifact[:12])
 	}
@@ -320,9 +320,9 @@ func (a *Agent) send(next action) {
 // Drain(true) makes this machine refuse new sessions. Drain(false) makes it accept them again. The
 // setting survives a restart.
 func (a *Agent) Drain(on bool) error {
-	change := latch.Drain(a.Dirs).Clear
+	change := stopfile.Drain(a.Dirs).Clear
 	if on {
-		change = latch.Drain(a.Dirs).Set
+		change = stopfile.Drain(a.Dirs).Set
 	}
 	if err := change(); err != nil {
 		return err
@@ -363,5 +363,5 @@ func (a *Agent) Reload() {
 // staysWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager
 // would restart it if it exited.
 func (a *Agent) staysWhenStopped() bool {
-	return a.record.StayWhenStopped || latch.Stop(a.Dirs).Temporary()
+	return a.record.StayWhenStopped || stopfile.Stop(a.Dirs).Temporary()
 }

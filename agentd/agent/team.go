@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/reserve"
@@ -36,7 +36,7 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 		if changed {
 			after, _ := signers.Readable(a.Dirs.Data)
 			list := wire.Actor{Name: "team list " + update.Head.Short(), Source: wire.SourceSignature}
-			a.sessions.Activity.AddSigners(activity.WithActor(ctx, list), before, after)
+			a.sessions.Activity.AddSigners(activitylog.WithActor(ctx, list), before, after)
 			a.Log.Info("an order has changed the team's keys", "list", update.Head.Short())
 			a.readSigners() // findings reports an error
 		}

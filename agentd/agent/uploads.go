@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/agentd/upload"
+	"fleet.example/fleet/agentd/outputupload"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
@@ -28,7 +28,7 @@ func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() ti
 	return route
 }
 
-func (a *Agent) dialDepot(grant *wire.DepotGrant) upload.Storage {
+func (a *Agent) dialDepot(grant *wire.DepotGrant) outputupload.Storage {
 	return watchedWriter{depot.NewWriter(grant, a.depotRoute()), func(err error) {
 		if a.depotBlock.note(err, grant.URL) {
 			a.probes.Recheck()

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -39,25 +39,25 @@ func operation(kind, verb, target string) wire.Activity {
 
 // record records an operation with its result.
 func (s *Server) record(r *http.Request, a wire.Activity, err error) {
-	a.Result = activity.Result(err == nil)
+	a.Result = activitylog.Result(err == nil)
 	s.Sessions.Activity.Add(r.Context(), a)
 }
 
 // recordOnce is like record, for an operation that clients repeat by themselves.
 func (s *Server) recordOnce(r *http.Request, a wire.Activity, err error) {
-	a.Result = activity.Result(err == nil)
+	a.Result = activitylog.Result(err == nil)
 	s.Sessions.Activity.AddOnce(r.Context(), a)
 }
 
 // recordAttach records that a person can now type into another person's session.
 func (s *Server) recordAttach(r *http.Request, id string) {
-	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activity.ActorOf(r.Context()) {
+	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activitylog.ActorOf(r.Context()) {
 		s.recordOnce(r, wire.Activity{ID: id, Kind: wire.ActivityAttach}, nil)
 	}
 }
 
 // recordCopy records the start of a copy, and returns the function that records its end.
-func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest, path string, written *activity.Files) (ended func(copied bool)) {
+func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest, path string, written *activitylog.Files) (ended func(copied bool)) {
 	a := operation(wire.ActivityCopy, "to", path)
 	if req.Op == wire.TreeSend {
 		a.Argv[0] = "from"

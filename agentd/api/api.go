@@ -39,7 +39,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/login"
@@ -227,7 +227,7 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 			return
 		}
 		ctx := session.InMeeting(login.With(r.Context(), grant.Login), grant.Meeting)
-		ctx = activity.WithActor(ctx, grant.By)
+		ctx = activitylog.WithActor(ctx, grant.By)
 		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/files"
-	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -103,7 +103,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	}
 	whole := io.NewSectionReader(file, 0, i.Size)
 	if r.Header.Get("Range") != "" { // a range needs the true size, which stat does not report in /proc and /sys
-		if whole, err = tree.Content(file, string(i.Path)); err != nil {
+		if whole, err = filecopy.Content(file, string(i.Path)); err != nil {
 			return wire.RefuseFile(err, string(i.Path))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/system/socket/loopback"
 )
@@ -51,7 +51,7 @@ func Listen(path string, left Left) (*Listener, error) {
 // tokens are the only protection.
 func ListenLoopback(addr string, left Left) (*Listener, error) {
 	defer left.Close()
-	a, err := place.Loopback(addr)
+	a, err := agentpath.Loopback(addr)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -118,7 +118,7 @@ func newID() string {
 
 // download copies a file or directory from the machine to the new local path `here`.
 func download(ctx context.Context, c *agentclient.Client, path, here string, recursive bool) error {
-	dst, err := tree.OpenDestination(tree.Local{}, here, "x", "")
+	dst, err := filecopy.OpenDestination(filecopy.Local{}, here, "x", "")
 	if err != nil {
 		return err
 	}
@@ -127,13 +127,13 @@ func download(ctx context.Context, c *agentclient.Client, path, here string, rec
 	if err != nil {
 		return err
 	}
-	_, err = tree.NewReceiver(ctx, conn, dst, tree.ReceiveOptions{Recursive: recursive}).Run()
+	_, err = filecopy.NewReceiver(ctx, conn, dst, filecopy.ReceiveOptions{Recursive: recursive}).Run()
 	return err
 }
 
 // upload copies a file or directory to a path on the machine.
 func upload(ctx context.Context, c *agentclient.Client, here, path string) error {
-	src, err := tree.OpenSource(tree.Local{}, here, true)
+	src, err := filecopy.OpenSource(filecopy.Local{}, here, true)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func upload(ctx context.Context, c *agentclient.Client, here, path string) error
 	if err != nil {
 		return err
 	}
-	_, err = tree.NewSender(ctx, conn, src, tree.SendOptions{}).Run()
+	_, err = filecopy.NewSender(ctx, conn, src, filecopy.SendOptions{}).Run()
 	return err
 }
 
@@ -239,12 +239,12 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 		t.Fatal(err)
 	}
 	again.Close()
-	dst, err := tree.OpenDestination(tree.Local{}, here+"/still", "x", "")
+	dst, err := filecopy.OpenDestination(filecopy.Local{}, here+"/still", "x", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer dst.Close()
-	if r, err := tree.NewReceiver(ctx, conn, dst, tree.ReceiveOptions{}).Run(); err != nil || r.Files != 1 {
+	if r, err := filecopy.NewReceiver(ctx, conn, dst, filecopy.ReceiveOptions{}).Run(); err != nil || r.Files != 1 {
 		t.Errorf("the copy of the other token ended: %+v, %v", r, err)
 	}
 }

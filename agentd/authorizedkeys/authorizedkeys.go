@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -37,7 +37,7 @@ func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_k
 // Wanted returns the list for Sync. It asks for no new block if people reach the agent in "data" through sudo, because
 // the block would let them log in as root.
 func Wanted(data string, list signerfile.TeamList) signerfile.TeamList {
-	if _, err := os.Lstat(filepath.Join(data, place.SudoFile)); err == nil {
+	if _, err := os.Lstat(filepath.Join(data, agentpath.SudoFile)); err == nil {
 		list.AuthorizedKeys = false
 	}
 	return list

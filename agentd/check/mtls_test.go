@@ -29,7 +29,7 @@ import (
 )
 
 // row is the record of one machine in an in-memory plane with two listeners. It follows the rules
-// of planed's package identity in a simplified form.
+// of planed's package machinecred in a simplified form.
 type row struct {
 	t  *testing.T
 	mu sync.Mutex

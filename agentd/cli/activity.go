@@ -7,16 +7,16 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // recordFor returns the activity record, and a context with the person who runs this command. These commands write the
 // record themselves, because they also work while the agent does not run.
-func recordFor(ctx context.Context, c *command.Call, d place.Dirs) (context.Context, *activity.Record) {
+func recordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Record) {
 	var dir syscall.Stat_t
 	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {
 		return ctx, nil // the agent could not write a file that root has created
@@ -28,11 +28,11 @@ func recordFor(ctx context.Context, c *command.Call, d place.Dirs) (context.Cont
 	case os.Geteuid() != 0: // as at the agent, only root can state that a name comes from sudo
 		by.Source = wire.SourceClaimed
 	}
-	return activity.WithActor(ctx, by), activity.In(d.Data, hclog.NewNullLogger())
+	return activitylog.WithActor(ctx, by), activitylog.In(d.Data, hclog.NewNullLogger())
 }
 
 // changingSigners returns the function that records and announces what has happened to the signers since this call.
-func changingSigners(ctx context.Context, c *command.Call, d place.Dirs) (done func()) {
+func changingSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) (done func()) {
 	before, _ := signers.Readable(d.Data) // the change reports a damaged file
 	return func() {
 		after, _ := signers.Readable(d.Data)

@@ -11,12 +11,12 @@ import (
 
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/agentd/latch"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 type idOptions struct {
@@ -27,7 +27,7 @@ func idCommand() *command.Command {
 	var opts idOptions
 	return &command.Command{Name: "id", Summary: "print the machine ID, or the machine's address for orders",
 		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience", "print the address that fleet needs to encrypt orders for this machine")),
-		Run: inDirs(func(_ context.Context, c *command.Call, d place.Dirs) error {
+		Run: inDirs(func(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 			machine := credential.Open(credential.Dir(d.Data)).Machine()
 			if machine == "" {
 				return fault.New(fault.NotFound, "no_credential", "no credential is installed in %s", d.Data)
@@ -77,7 +77,7 @@ func tokenCommand() *command.Command {
 			command.String(&opts.workspace, "workspace", "", "create a token for workspace `W` only"),
 			command.Duration(&opts.lifetime, "lifetime", 0, "the token expires after `D` (default 12h)"),
 			command.Bool(&opts.all, "all", "with revoke: revoke all tokens")),
-		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
+		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			switch {
 			case opts.verb == "revoke":
 				return revokeTokens(ctx, c, d, opts)
@@ -90,7 +90,7 @@ func tokenCommand() *command.Command {
 		})}
 }
 
-func mintToken(ctx context.Context, c *command.Call, d place.Dirs, opts tokenOptions) error {
+func mintToken(ctx context.Context, c *command.Call, d agentpath.Dirs, opts tokenOptions) error {
 	req := wire.TokenMint{Workspace: opts.workspace, LifetimeS: opts.lifetime.Seconds()}
 	minted, err := newToken(ctx, d.Runtime, req)
 	if err != nil {
@@ -111,7 +111,7 @@ type revokedDoc struct {
 	Revoked int    `json:"revoked"`
 }
 
-func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs, opts tokenOptions) error {
+func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts tokenOptions) error {
 	if !opts.all {
 		return fault.Usagef("revoke needs --all; single tokens cannot be revoked")
 	}
@@ -134,10 +134,10 @@ func bridgeCommand() *command.Command {
 	var opts bridgeOptions
 	return &command.Command{Name: "bridge", Summary: "connect standard input and output to the agent's socket",
 		Flags: command.Flags{command.Bool(&opts.mint, "mint", "connect to the socket that creates tokens")},
-		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
-			name := place.AgentSocket
+		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+			name := agentpath.AgentSocket
 			if opts.mint {
-				name = place.MintSocket
+				name = agentpath.MintSocket
 			}
 			return bridge(ctx, filepath.Join(d.Runtime, name), c.Stdin, c.Stdout.Raw())
 		})}
@@ -161,10 +161,10 @@ func bridge(ctx context.Context, socket string, in io.Reader, out io.Writer) err
 
 func statusCommand(version string) *command.Command {
 	return &command.Command{Name: "status", Summary: "show the state of the agent", Flags: command.JSONFlags(false),
-		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error { return status(ctx, c, d, version) })}
+		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error { return status(ctx, c, d, version) })}
 }
 
-func status(ctx context.Context, c *command.Call, d place.Dirs, version string) error {
+func status(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
 	var s wire.AgentStatus
 	err := newLocal(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s)
 	if errors.Is(err, errNotRunning) {
@@ -215,12 +215,12 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 }
 
 // statusFromDisk returns the status of an agent that is not running.
-func statusFromDisk(d place.Dirs, version string) wire.AgentStatus {
+func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: latch.Stop(d).Present(), Machine: st.Machine,
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: stopfile.Stop(d).Present(), Machine: st.Machine,
 		Version: artifactVersion(version), Plane: st.Plane, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
-		DataDir: d.Data, Socket: filepath.Join(d.Runtime, place.AgentSocket)}
-	if latch.Drain(d).Present() {
+		DataDir: d.Data, Socket: filepath.Join(d.Runtime, agentpath.AgentSocket)}
+	if stopfile.Drain(d).Present() {
 		s.Draining = true
 	}
 	switch {

@@ -3,7 +3,7 @@ package cli
 import (
 	"context"
 
-	"fleet.example/fleet/agentd/carry"
+	"fleet.example/fleet/agentd/orderrun"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -18,7 +18,7 @@ func carryCommand() *command.Command {
 		Summary: "transfer the files of an order, and run its phases",
 		Hidden:  true,
 		Raw: func(_ context.Context, std command.IO, args []string) int {
-			if len(args) == 1 && args[0] == carry.Question {
+			if len(args) == 1 && args[0] == orderrun.Question {
 				return 0
 			}
 			if len(args) != 3 {
@@ -32,7 +32,7 @@ func carryCommand() *command.Command {
 				err = agent.call(ctx, "GET", wire.PathStatus, nil, &s)
 				return s, err
 			}
-			return carry.Main(carry.Session{Status: status, Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
+			return orderrun.Main(orderrun.Session{Status: status, Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
 		},
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func cleanCommand() *command.Command {
@@ -24,8 +24,8 @@ this command as root for these files. It leaves mount points with their contents
 		}}
 }
 
-func removeLeftovers(d place.Dirs) error {
-	if err := session.RemoveLeftovers(filepath.Join(d.Data, place.SessionsDir)); err != nil {
+func removeLeftovers(d agentpath.Dirs) error {
+	if err := session.RemoveLeftovers(filepath.Join(d.Data, agentpath.SessionsDir)); err != nil {
 		return fault.New(fault.Refused, "files_left", "cannot remove all that orders have left: %w", err).
 			WithHint("unmount what is mounted there, and run on the machine: %s", agent.CleanCommand(d.Data))
 	}

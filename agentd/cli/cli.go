@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // Main runs one command and returns its exit code.
@@ -56,7 +56,7 @@ func globalsOf(c *command.Call) (o globalOptions) {
 }
 
 // dirs finds the directories of the installation that the command acts on.
-func dirs(ctx context.Context, c *command.Call) (place.Dirs, account.Account, error) {
+func dirs(ctx context.Context, c *command.Call) (agentpath.Dirs, account.Account, error) {
 	a := account.Current(ctx)
 	globals := globalsOf(c)
 	d, err := installation.Find(a, c.Getenv, globals.data, globals.runtime)
@@ -64,7 +64,7 @@ func dirs(ctx context.Context, c *command.Call) (place.Dirs, account.Account, er
 }
 
 // inDirs adapts `run` for use as a command's Run function, passing it the installation's directories.
-func inDirs(run func(ctx context.Context, c *command.Call, d place.Dirs) error) func(context.Context, *command.Call) error {
+func inDirs(run func(ctx context.Context, c *command.Call, d agentpath.Dirs) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		d, _, err := dirs(ctx, c)
 		if err != nil {
@@ -77,7 +77,7 @@ func inDirs(run func(ctx context.Context, c *command.Call, d place.Dirs) error) 
 // makeData creates the data directory and its log subdirectory. Some service managers write to a file in the
 // log directory before agentd runs.
 func makeData(data string) error {
-	if err := os.MkdirAll(filepath.Join(data, place.LogDir), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(data, agentpath.LogDir), 0o700); err != nil {
 		return fmt.Errorf("cannot create the data directory: %w", err)
 	}
 	if err := installation.CheckPrivate(data); err != nil {

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestEnrollNamesMissingSignerFile(t *testing.T) {
@@ -40,7 +40,7 @@ func TestMakeDataCreatesLogDirectory(t *testing.T) {
 	if err := makeData(data); err != nil {
 		t.Fatal(err)
 	}
-	for _, dir := range []string{data, filepath.Join(data, place.LogDir)} {
+	for _, dir := range []string{data, filepath.Join(data, agentpath.LogDir)} {
 		if st, err := os.Stat(dir); err != nil || st.Mode().Perm() != 0o700 {
 			t.Error(dir, st, err)
 		}

@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 type credentialInstallOptions struct {
@@ -24,7 +24,7 @@ func credentialCommand() *command.Command {
 	}, repointCommand()}}
 }
 
-func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	doc, err := credential.ReadDocument(c.Stdin)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func probeCommand() *command.Command {
@@ -17,7 +17,7 @@ func probeCommand() *command.Command {
 		Flags: command.JSONFlags(false), Run: inInstallation(probe)}
 }
 
-func probe(ctx context.Context, c *command.Call, d place.Dirs) error {
+func probe(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var s wire.AgentStatus
 	err := newLocal(d.Runtime).call(ctx, "POST", wire.PathProbe, nil, &s)
 	return c.Show(s, err, func() error { printReadiness(c.Stdout, s); return nil })
@@ -35,10 +35,10 @@ func logsCommand() *command.Command {
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
 			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines")},
-		Run: inInstallation(func(ctx context.Context, c *command.Call, d place.Dirs) error {
+		Run: inInstallation(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			if opts.lines < 0 {
 				return fault.Usagef("-n must be at least 0, not %d", opts.lines)
 			}
-			return logfile.Print(ctx, filepath.Join(d.Data, place.LogFile), opts.lines, opts.follow, c.Stdout.Lines())
+			return logfile.Print(ctx, filepath.Join(d.Data, agentpath.LogFile), opts.lines, opts.follow, c.Stdout.Lines())
 		})}
 }

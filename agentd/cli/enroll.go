@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
-	"fleet.example/fleet/agentd/latch"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
@@ -30,9 +30,9 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/volatile"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -116,7 +116,7 @@ type enrolling struct {
 	version  string
 	planeURL string
 	scope    string
-	dirs     place.Dirs
+	dirs     agentpath.Dirs
 	account  account.Account
 	signers  artifact.Signers
 	team     *signerfile.TeamList // nil unless the new signers are a team's
@@ -227,7 +227,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 
 // setMeetings stores --meetings.
 func (e *enrolling) setMeetings() error {
-	file := filepath.Join(e.dirs.Data, place.NoMeetingsFile)
+	file := filepath.Join(e.dirs.Data, agentpath.NoMeetingsFile)
 	switch e.opts.meetings {
 	case "off":
 		return durable.WriteFile(file, []byte("off\n"), 0o600)
@@ -248,7 +248,7 @@ func (e *enrolling) printResult() error {
 		words = "updated to " + e.doc.UpdatedTo
 	}
 	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
-	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
+	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent))
 	if address, err := e.orderAddress(); err == nil && !e.addressSent {
 		e.Notef("before you send the first order to this machine, run this command on your own computer: fleet host audience %s %s", e.doc.Machine, address)
 	}
@@ -366,7 +366,7 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 // checkService returns an error if no service manager can run the agent. It uses the plugins that ship with
 // this program (version `id`), because the installed ones may be too old to support `register --check`.
 func (e *enrolling) checkService(ctx context.Context, id string) error {
-	out, said, err := e.register(ctx, filepath.Join(place.VersionsDir, id), "--check")
+	out, said, err := e.register(ctx, filepath.Join(agentpath.VersionsDir, id), "--check")
 	if err == nil || ctx.Err() != nil {
 		e.fitRuntime(out)
 		return ctx.Err()
@@ -378,7 +378,7 @@ func (e *enrolling) checkService(ctx context.Context, id string) error {
 // fitRuntime chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
 // `checked` is the output of `register --check`.
 func (e *enrolling) fitRuntime(checked []byte) {
-	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))
+	_, err := os.Stat(filepath.Join(e.dirs.Data, agentpath.ServiceFile))
 	if err == nil || e.globals.runtime != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
 		return
 	}
@@ -403,7 +403,7 @@ func (e *enrolling) register(ctx context.Context, version string, more ...string
 
 // startService registers the service and waits for the first check.
 func (e *enrolling) startService(ctx context.Context) error {
-	out, said, err := e.register(ctx, place.CurrentLink)
+	out, said, err := e.register(ctx, agentpath.CurrentLink)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -422,9 +422,9 @@ func (e *enrolling) startService(ctx context.Context) error {
 		e.Notef("warning: the next boot will undo this installation: %s; %s", why, volatile.Remedy(e.dirs.Data))
 	}
 	e.doc.Manager = reg.Manager
-	if reg.Stopped || latch.Stop(e.dirs).Present() {
+	if reg.Stopped || stopfile.Stop(e.dirs).Present() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed, but not started, because a person stopped it").
-			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent)))
+			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
 	return e.firstCheck(ctx)
 }

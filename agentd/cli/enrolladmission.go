@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -49,7 +49,7 @@ func (e *enrolling) refuseOtherAdmission(machine string) error {
 	}
 	return fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s, so it cannot join as %s", machine, e.admission.Name).
 		WithHint("remove the old installation, and join again: %s\nthat leaves %s at the plane, where it may be the original of this disk; a disk image must not contain a machine that has joined",
-			command.Quote(filepath.Join(e.dirs.Data, place.CurrentLink, "agentd"), "uninstall"), machine)
+			command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, "agentd"), "uninstall"), machine)
 }
 
 // useAdmission gets a credential with the admission file.

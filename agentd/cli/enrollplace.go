@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // findDirs finds the directories of the installation.
 func (e *enrolling) findDirs() error {
-	e.scope = place.User
+	e.scope = agentpath.User
 	if e.account.UID == 0 {
-		e.scope = place.System // a user-scope service of root might stop when root logs out
+		e.scope = agentpath.System // a user-scope service of root might stop when root logs out
 	}
 	var err error
 	if d := e.globals.data; d != "" {
@@ -34,7 +34,7 @@ func (e *enrolling) findDirs() error {
 		}
 		// In system scope, all accounts share the parent directory. A failure to create it is ignored here,
 		// because makeData reports it below.
-		if parent := filepath.Dir(e.dirs.Data); e.scope == place.System && os.MkdirAll(parent, 0o755) == nil {
+		if parent := filepath.Dir(e.dirs.Data); e.scope == agentpath.System && os.MkdirAll(parent, 0o755) == nil {
 			os.Chmod(parent, 0o755)
 		}
 	}
@@ -51,19 +51,19 @@ func (e *enrolling) findDirs() error {
 
 // refuseSecond returns an error if the account has no agent in the chosen scope (user or system) but has one in the
 // other scope. Enrolling would register the same account as a second machine.
-func (e *enrolling) refuseSecond(f place.Facts) error {
-	registered := func(d place.Dirs) bool {
+func (e *enrolling) refuseSecond(f agentpath.Facts) error {
+	registered := func(d agentpath.Dirs) bool {
 		_, err := installation.ReadService(d.Data)
 		return err == nil
 	}
-	if f.Scope = place.System; e.scope == place.System {
-		f.Scope = place.User
+	if f.Scope = agentpath.System; e.scope == agentpath.System {
+		f.Scope = agentpath.User
 	}
 	other, err := installation.Resolve(f)
 	if err != nil || registered(e.dirs) || !registered(other) {
 		return nil
 	}
-	agentd := command.Quote(filepath.Join(other.Data, place.CurrentLink, artifact.Agent))
+	agentd := command.Quote(filepath.Join(other.Data, agentpath.CurrentLink, artifact.Agent))
 	return fault.New(fault.Refused, "other_scope", "this account already has an agent in %s scope, in %s", f.Scope, other.Data).
 		WithHint("to update that agent, run %s update BUNDLE; to enroll a new one, uninstall that agent first", agentd)
 }

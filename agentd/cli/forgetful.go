@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/volatile"
 )
 
@@ -14,17 +14,17 @@ import (
 const askAboutDiskWithin = 5 * time.Second
 
 // refuseLostChange returns an error if the next boot would undo a change to the data directory.
-func refuseLostChange(ctx context.Context, d place.Dirs) error {
+func refuseLostChange(ctx context.Context, d agentpath.Dirs) error {
 	return errIfForgets(ctx, d, "the next boot would undo this change")
 }
 
 // reportLostRemoval is for a change that removes keys. Such a change is made in any case, so that the keys are out at
 // least until the boot, and so that the plane's word about the disk cannot keep a key in.
-func reportLostRemoval(ctx context.Context, d place.Dirs) error {
+func reportLostRemoval(ctx context.Context, d agentpath.Dirs) error {
 	return errIfForgets(ctx, d, "the signers are changed only until the next boot, which brings removed keys back")
 }
 
-func errIfForgets(ctx context.Context, d place.Dirs, consequence string) error {
+func errIfForgets(ctx context.Context, d agentpath.Dirs, consequence string) error {
 	why := volatile.Reason(d.Data)
 	if why == "" {
 		ctx, cancel := context.WithTimeout(ctx, askAboutDiskWithin)

@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func healthCommand() *command.Command {
@@ -16,7 +16,7 @@ agentd probe runs it now. The exit code is 0 even if a check fails.`,
 		Flags: command.JSONFlags(false), Run: inInstallation(showHealth)}
 }
 
-func showHealth(ctx context.Context, c *command.Call, d place.Dirs) error {
+func showHealth(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var doc wire.HealthChecks
 	err := newLocal(d.Runtime).call(ctx, "GET", wire.PathHealthChecks, nil, &doc)
 	return c.Show(doc, err, func() error {

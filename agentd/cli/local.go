@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -30,7 +30,7 @@ type local struct {
 }
 
 // newLocal returns a client for mint.sock, which needs no token.
-func newLocal(run string) *local { return localAt(filepath.Join(run, place.MintSocket)) }
+func newLocal(run string) *local { return localAt(filepath.Join(run, agentpath.MintSocket)) }
 
 // control sends a POST request to agent.sock. Use it for routes that mint.sock does not serve.
 func control(ctx context.Context, run, path string) error {
@@ -47,7 +47,7 @@ func withToken(ctx context.Context, run string) (*local, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := localAt(filepath.Join(run, place.AgentSocket))
+	l := localAt(filepath.Join(run, agentpath.AgentSocket))
 	l.token = secret.Of(minted.Token)
 	return l, nil
 }
@@ -59,7 +59,7 @@ const callTimeout = 2 * time.Minute
 func newToken(ctx context.Context, run string, want wire.TokenMint) (wire.TokenMinted, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	path := filepath.Join(run, place.MintSocket)
+	path := filepath.Join(run, agentpath.MintSocket)
 	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return dialAgent(ctx, path) }, want)
 	if nobodyListens(err) {
 		return minted, notRunningAt(path)

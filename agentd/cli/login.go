@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // restartTimeout is how long `agentd login` waits for an agent that has announced its restart.
@@ -47,7 +47,7 @@ which you run this command. fleet runs it once on each SSH connection.`,
 					_, err = c.Stdout.Println(minted.Token)
 					return err
 				}
-				if st, missing := os.Stat(filepath.Join(d.Runtime, place.RestartingFile)); missing != nil || time.Since(st.ModTime()).Abs() > restartTimeout {
+				if st, missing := os.Stat(filepath.Join(d.Runtime, agentpath.RestartingFile)); missing != nil || time.Since(st.ModTime()).Abs() > restartTimeout {
 					return err
 				}
 				select {

@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // sessionEnv is the environment variable that tells a command its session ID.
@@ -40,7 +40,7 @@ func programDir() (string, error) {
 
 // inInstallation is like inDirs, but requires the installation to exist and to belong to this account. An
 // account can have several installations, so the default is the one that contains this program.
-func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs) error) func(context.Context, *command.Call) error {
+func inInstallation(run func(ctx context.Context, c *command.Call, d agentpath.Dirs) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
@@ -70,7 +70,7 @@ func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs)
 	}
 }
 
-func errNotInstalled(d place.Dirs) error {
+func errNotInstalled(d agentpath.Dirs) error {
 	return fault.New(fault.NotFound, "not_installed", "no agent is installed in %s", d.Data)
 }
 
@@ -82,7 +82,7 @@ func sameFile(a, b string) bool {
 
 // maintain runs fleet-plugins from this program's directory to update or remove the installation. Package
 // core/install/maintain defines the arguments and the output.
-func maintain(ctx context.Context, c *command.Call, d place.Dirs, args ...string) (*wire.Install, error) {
+func maintain(ctx context.Context, c *command.Call, d agentpath.Dirs, args ...string) (*wire.Install, error) {
 	dir, err := programDir()
 	if err != nil {
 		return nil, err
@@ -91,8 +91,8 @@ func maintain(ctx context.Context, c *command.Call, d place.Dirs, args ...string
 }
 
 // maintainFrom is like maintain, but runs the fleet-plugins in dir.
-func maintainFrom(ctx context.Context, c *command.Call, d place.Dirs, dir string, args ...string) (*wire.Install, error) {
-	if _, err := os.Lstat(filepath.Join(d.Data, place.VersionsDir)); errors.Is(err, fs.ErrNotExist) {
+func maintainFrom(ctx context.Context, c *command.Call, d agentpath.Dirs, dir string, args ...string) (*wire.Install, error) {
+	if _, err := os.Lstat(filepath.Join(d.Data, agentpath.VersionsDir)); errors.Is(err, fs.ErrNotExist) {
 		return nil, errNotInstalled(d)
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins),

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // leaveToOtherHost reports whether the installation belongs to another host, in which case agentd must not run. Hosts
@@ -57,5 +57,5 @@ func requireThisHost(data string, adopt bool) error {
 
 func errOtherHost(data string) *fault.Error {
 	return fault.New(fault.Failure, "other_host", "the installation in %s belongs to another host that shares this home directory", data).
-		WithHint("if this host replaces the other one, take over the installation with: %s start --adopt", command.Quote(filepath.Join(data, place.CurrentLink, "agentd")))
+		WithHint("if this host replaces the other one, take over the installation with: %s start --adopt", command.Quote(filepath.Join(data, agentpath.CurrentLink, "agentd")))
 }

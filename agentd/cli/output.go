@@ -7,12 +7,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/agentd/session"
-	"fleet.example/fleet/agentd/spool"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func outputCommand() *command.Command {
@@ -27,8 +27,8 @@ func outputCommand() *command.Command {
 	}
 }
 
-func runOutput(_ context.Context, c *command.Call, d place.Dirs) error {
-	sessions := &session.Manager{Dir: filepath.Join(d.Data, place.SessionsDir), Run: d.Runtime, Log: hclog.NewNullLogger()}
+func runOutput(_ context.Context, c *command.Call, d agentpath.Dirs) error {
+	sessions := &session.Manager{Dir: filepath.Join(d.Data, agentpath.SessionsDir), Run: d.Runtime, Log: hclog.NewNullLogger()}
 	stored, err := sessions.OrderOutput(c.Arg(0))
 	if errors.Is(err, session.ErrNotFound) {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no output for the order %s", c.Arg(0))
@@ -39,13 +39,13 @@ func runOutput(_ context.Context, c *command.Call, d place.Dirs) error {
 	cursor := stored.Cursor(0)
 	defer cursor.Close()
 	for {
-		chunk, ok, err := cursor.Next(spool.MaxRecord)
+		chunk, ok, err := cursor.Next(outputspool.MaxRecord)
 		switch {
 		case err != nil || !ok:
 			return err
 		case chunk.Data == nil:
 			c.Notef("agentd: %d bytes of output are missing, because the machine has deleted them", chunk.To-chunk.Offset)
-		case chunk.Stream == spool.Stderr:
+		case chunk.Stream == outputspool.Stderr:
 			_, err = c.Stderr.Raw().Write(chunk.Data)
 		default:
 			_, err = c.Stdout.Raw().Write(chunk.Data)

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 type proxySetOptions struct {
@@ -34,7 +34,7 @@ func proxyCommand() *command.Command {
 		}}
 }
 
-func showProxy(_ context.Context, c *command.Call, d place.Dirs) error {
+func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	s, err := proxy.Load(d.Data)
 	doc := proxyDoc(s, d)
 	return c.Show(doc, err, func() error {
@@ -43,7 +43,7 @@ func showProxy(_ context.Context, c *command.Call, d place.Dirs) error {
 	})
 }
 
-func proxyDoc(s *proxy.Setting, d place.Dirs) wire.Proxy {
+func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.Proxy {
 	if s == nil {
 		return wire.Proxy{Schema: wire.SchemaProxy}
 	}
@@ -51,7 +51,7 @@ func proxyDoc(s *proxy.Setting, d place.Dirs) wire.Proxy {
 	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.UsedFor(p.URL))}
 }
 
-func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	choice, err := opts.proxy.Read(c, true)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d place.D
 	return showProxy(ctx, c, d)
 }
 
-func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
+func detectProxy(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	return planProxy(ctx, c, d, proxy.Choice{}).apply(ctx, func(format string, args ...any) { c.Stdout.Printf(format+"\n", args...) })
 }
 
@@ -73,13 +73,13 @@ func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
 // request has reached the plane with it. On a machine without SSH access, a wrong setting could not be fixed
 // remotely.
 type proxyPlan struct {
-	dirs   place.Dirs
+	dirs   agentpath.Dirs
 	stored *proxy.Setting // the setting on disk, or nil
 	next   *proxy.Setting // the new setting, or nil if nothing changes
 	asked  bool           // the new setting was given explicitly, not detected
 }
 
-func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.Choice) proxyPlan {
+func planProxy(ctx context.Context, c *command.Call, d agentpath.Dirs, choice proxy.Choice) proxyPlan {
 	env := map[string]string{}
 	for _, kv := range login.Read(ctx, c.Getenv("HOME"), os.Environ()).Env {
 		k, v, _ := strings.Cut(string(kv), "=")

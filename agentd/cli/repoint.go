@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 const (
@@ -31,7 +31,7 @@ func repointCommand() *command.Command {
 }
 
 // runRepoint keeps stored values that work, because the installer's own root may be the outdated one.
-func runRepoint(ctx context.Context, c *command.Call, d place.Dirs) error {
+func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var doc wire.CredentialPlane
 	if json.NewDecoder(io.LimitReader(c.Input(), maxPlaneDocument)).Decode(&doc) != nil {
 		return fault.Usagef("the input is not a JSON object with the members url and roots_pem")

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // restartWait is how long `agentd restart` waits for the new process.
@@ -19,7 +19,7 @@ func restartCommand() *command.Command {
 		Run:  inDirs(runRestart)}
 }
 
-func runRestart(ctx context.Context, c *command.Call, d place.Dirs) error {
+func runRestart(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	agent := newLocal(d.Runtime)
 	var before wire.AgentStatus
 	if err := agent.call(ctx, "POST", wire.PathRestart, nil, &before); err != nil {

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func rollbackCommand() *command.Command {
@@ -16,7 +16,7 @@ as an order.`,
 		Flags: command.JSONFlags(false), Run: inInstallation(runRollback)}
 }
 
-func runRollback(ctx context.Context, c *command.Call, d place.Dirs) error {
+func runRollback(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	doc, err := maintain(ctx, c, d, "rollback")
 	return c.Show(doc, err, func() error {
 		_, err := c.Stdout.Println("rolled back to", cmp.Or(doc.Artifact.Version, doc.Artifact.SHA256))

@@ -18,13 +18,13 @@ import (
 
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/oom"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/guard"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/install/crashguard"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -43,7 +43,7 @@ func runCommand(version string) *command.Command {
 
 func run(ctx context.Context, c *command.Call, opts runOptions, version string) error {
 	if opts.listen != "" {
-		if _, err := place.Loopback(opts.listen); err != nil {
+		if _, err := agentpath.Loopback(opts.listen); err != nil {
 			return fault.Usagef("cannot listen: %s", err)
 		}
 	}
@@ -69,7 +69,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	if err := installation.Claim(d.Data); err != nil {
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
-	if l := latch.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
+	if l := stopfile.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a person stopped this agent; `agentd start` starts it again")
 		return nil
 	}
@@ -81,8 +81,8 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	if c.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(64 << 20)
 	}
-	file := logfile.Open(filepath.Join(d.Data, place.LogFile))
-	stderr := logfile.LimitOutput(c.Stderr.Raw(), filepath.Join(d.Data, place.ServiceLogFile))
+	file := logfile.Open(filepath.Join(d.Data, agentpath.LogFile))
+	stderr := logfile.LimitOutput(c.Stderr.Raw(), filepath.Join(d.Data, agentpath.ServiceLogFile))
 	lines := logfile.NewQueue(io.MultiWriter(file, stderr))
 	flush := func() { lines.Flush(time.Second) }
 	defer flush()
@@ -98,9 +98,9 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	oom.Unspare(os.Getpid())
 	switch {
 	case err == nil:
-		guard.NoteExit(d.Data)
+		crashguard.NoteExit(d.Data)
 	case errors.Is(err, agent.ErrHandoff):
-		guard.ForgetCrashes(d.Data)
+		crashguard.ForgetCrashes(d.Data)
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
 		os.Setenv(childrenEnv, bequeathed(append(a.Children, oversee(d, a.Trial, log)...)))
@@ -150,14 +150,14 @@ func bequeathed(pids []int) string {
 // handOff re-executes agentd. It tries the trial version, then the version that the `current` symlink points
 // to, and finally the running executable. It calls flush() before each attempt, because exec discards queued
 // log lines.
-func handOff(d place.Dirs, trial string, log hclog.Logger, flush func()) error {
+func handOff(d agentpath.Dirs, trial string, log hclog.Logger, flush func()) error {
 	self, err := os.Executable()
 	if err != nil {
 		self = os.Args[0]
 	}
-	programs := []string{filepath.Join(d.Data, place.CurrentLink, "agentd"), self}
+	programs := []string{filepath.Join(d.Data, agentpath.CurrentLink, "agentd"), self}
 	if trial != "" {
-		programs = append([]string{filepath.Join(d.Data, place.VersionsDir, trial, "agentd")}, programs...)
+		programs = append([]string{filepath.Join(d.Data, agentpath.VersionsDir, trial, "agentd")}, programs...)
 	}
 	for _, program := range programs {
 		flush()

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -19,7 +19,7 @@ func sessionsCommand() *command.Command {
 		Flags: command.JSONFlags(false), Run: inDirs(runSessions)}
 }
 
-func runSessions(ctx context.Context, c *command.Call, d place.Dirs) error {
+func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	agent, err := withToken(ctx, d.Runtime)
 	if err != nil {
 		return err

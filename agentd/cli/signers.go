@@ -11,18 +11,18 @@ import (
 
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/command/limitflags"
+	"fleet.example/fleet/core/command/keylimitflags"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
 const maxKeyFile = 1 << 20
 
 type signersAddOptions struct {
-	narrowing limitflags.Narrowing
+	narrowing keylimitflags.Narrowing
 	number    int64
 }
 
@@ -51,7 +51,7 @@ func numberFlag(into *int64) command.Flag {
 	return command.Int(into, "number", 0, "when the change was asked for, in `MS` since 1970 (default: now); no addition undoes a later removal")
 }
 
-func listSigners(_ context.Context, c *command.Call, d place.Dirs) error {
+func listSigners(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	list, err := signers.List(d.Data)
 	return c.Show(wire.Signers{Schema: wire.SchemaSigners, Signers: append([]wire.Signer{}, list...)}, err, func() error {
 		for _, s := range list {
@@ -68,7 +68,7 @@ func listSigners(_ context.Context, c *command.Call, d place.Dirs) error {
 	})
 }
 
-func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	text, err := io.ReadAll(io.LimitReader(c.Input(), maxKeyFile+1))
 	switch {
 	case err != nil:
@@ -120,7 +120,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 	return nil
 }
 
-func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	defer changingSigners(ctx, c, d)()
 	missing, err := signers.Remove(d.Data, c.Args, signers.Number(cmp.Or(opts.number, time.Now().UnixMilli())))
 	if err == nil && len(missing) > 0 {
@@ -130,7 +130,7 @@ func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d pl
 }
 
 // reportSigners is for fleet install, which writes the files itself.
-func reportSigners(ctx context.Context, c *command.Call, d place.Dirs) error {
+func reportSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	keys, _ := signers.Readable(d.Data)
 	acting, record := recordFor(ctx, c, d)
 	for _, key := range keys {
@@ -142,6 +142,6 @@ func reportSigners(ctx context.Context, c *command.Call, d place.Dirs) error {
 
 // announceSigners makes the agent report its signers to the plane at once. An agent that does not run reports them
 // when it starts.
-func announceSigners(ctx context.Context, d place.Dirs) {
+func announceSigners(ctx context.Context, d agentpath.Dirs) {
 	newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
 }

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 type signersSyncOptions struct {
@@ -104,7 +104,7 @@ func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err 
 	return result.Changed, err
 }
 
-func showChain(_ context.Context, c *command.Call, d place.Dirs) error {
+func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	inForce := signers.Chain(d.Data)
 	if inForce == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no chain of a team's lists")
@@ -118,7 +118,7 @@ func showChain(_ context.Context, c *command.Call, d place.Dirs) error {
 }
 
 // printPin prints nothing if the machine has no chain.
-func printPin(_ context.Context, c *command.Call, d place.Dirs) (err error) {
+func printPin(_ context.Context, c *command.Call, d agentpath.Dirs) (err error) {
 	if inForce := signers.Chain(d.Data); inForce != nil {
 		_, err = c.Stdout.Println(string(inForce.Head.Digest))
 	}

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/agentd/latch"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/filelock"
-	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -34,16 +34,16 @@ const (
 func stopCommand(version string) *command.Command {
 	return &command.Command{Name: "stop", Summary: "stop the agent until `agentd start`", Flags: command.JSONFlags(false),
 		Help: "The agent stays stopped after a reboot, login, install or update. Running sessions continue.",
-		Run:  inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error { return stop(ctx, c, d, version) })}
+		Run:  inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error { return stop(ctx, c, d, version) })}
 }
 
 // stop creates the latch and then tells the running agent, which reports the stop
 // to the plane and exits.
-func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) error {
+func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
-	if err := latch.Stop(d).Set(); err != nil {
+	if err := stopfile.Stop(d).Set(); err != nil {
 		return err
 	}
 	acting, record := recordFor(ctx, c, d)
@@ -56,7 +56,7 @@ func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) er
 	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
 	// wait even if the request failed.
 	rec, _ := installation.ReadService(d.Data)
-	if (rec == nil || !rec.StayWhenStopped) && !latch.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
+	if (rec == nil || !rec.StayWhenStopped) && !stopfile.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
 	return status(ctx, c, d, version)
@@ -81,7 +81,7 @@ func awaitEnd(ctx context.Context, data string, limit time.Duration) bool {
 
 // locked reports whether an agentd uses the data directory.
 func locked(data string) bool {
-	f, err := os.Open(filepath.Join(data, place.LockFile))
+	f, err := os.Open(filepath.Join(data, agentpath.LockFile))
 	if err != nil {
 		return false
 	}
@@ -104,13 +104,15 @@ func startCommand(version string) *command.Command {
 			if opts.adopt {
 				in = inInstallation
 			}
-			return in(func(ctx context.Context, c *command.Call, d place.Dirs) error { return start(ctx, c, d, opts, version) })(ctx, c)
+			return in(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+				return start(ctx, c, d, opts, version)
+			})(ctx, c)
 		}}
 }
 
 // start removes the latch, unless --unless-stopped is given, and starts the service
 // if it is not running.
-func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions, version string) error {
+func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOptions, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
@@ -119,14 +121,14 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions
 		return err
 	}
 	mint := newLocal(d.Runtime)
-	wasStopped := latch.Stop(d).Present()
+	wasStopped := stopfile.Stop(d).Present()
 	if opts.unlessStopped {
 		if wasStopped {
 			return errStopped()
 		}
 		err = mint.call(ctx, "GET", wire.PathStatus, nil, nil)
 	} else {
-		if err := latch.Stop(d).Clear(); err != nil {
+		if err := stopfile.Stop(d).Clear(); err != nil {
 			return err
 		}
 		err = mint.call(ctx, "POST", wire.PathStart, nil, nil)
@@ -135,7 +137,7 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions
 		err := startService(ctx, d)
 		if err != nil && wasStopped && !locked(d.Data) {
 			// Without the latch, the agent would start at the next boot, although this command has failed.
-			return cmp.Or(latch.Stop(d).Set(), err)
+			return cmp.Or(stopfile.Stop(d).Set(), err)
 		}
 		if err != nil {
 			return err
@@ -161,7 +163,7 @@ const reinstallHint = "to repair the service, run fleet install or the bundle ag
 
 // serviceStartCommand returns the command that starts the service, or nil if it is unknown. If the service record has
 // none, it asks the service manager's plugin. Only fleet's own plugins are on the machine.
-func serviceStartCommand(ctx context.Context, d place.Dirs) []string {
+func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
 	rec, err := installation.ReadService(d.Data)
 	if err != nil {
 		return nil
@@ -186,9 +188,9 @@ func serviceStartCommand(ctx context.Context, d place.Dirs) []string {
 }
 
 // startService runs the service's start command.
-func startService(ctx context.Context, d place.Dirs) error {
+func startService(ctx context.Context, d agentpath.Dirs) error {
 	argv := serviceStartCommand(ctx, d)
-	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, place.LatchFile))
+	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, agentpath.LatchFile))
 	if len(argv) == 0 {
 		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
 			WithHint("run %s on the machine; then start the agent with its service manager, or install the machine again", removeLatch)
@@ -217,10 +219,10 @@ func startService(ctx context.Context, d place.Dirs) error {
 // awaitAnswer waits until the started agent answers a request, because the exit code of the start
 // command does not show whether the agent runs. It returns an error at once if a person stops the
 // agent.
-func awaitAnswer(ctx context.Context, d place.Dirs, mint *local) error {
+func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
 	again := time.After(startAgainAfter)
 	for deadline := time.Now().Add(startWait); ; {
-		if latch.Stop(d).Present() {
+		if stopfile.Stop(d).Present() {
 			return errStopped()
 		}
 		err := mint.call(ctx, "GET", wire.PathStatus, nil, nil)

@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -54,8 +54,8 @@ func overseeCommand() *command.Command {
 		Summary: "wait until a new version has checked in, and return to the old one if it does not",
 		Flags: command.Flags{command.Duration(&opts.within, "within", trialWithin, "how `LONG` to wait"),
 			command.Int(&opts.process, "process", 0, "process `ID` of the agent, which is the parent of this process")},
-		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
-			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
+		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 			o := &overseer{dirs: d, artifact: opts.artifact, log: log, mint: newLocal(d.Runtime), agent: opts.process}
 			o.mint.http.Timeout = leaveWithin
 			return o.run(ctx, opts.within)
@@ -64,7 +64,7 @@ func overseeCommand() *command.Command {
 
 // oversee starts the process that monitors the new version after an update, and returns its PID. If that
 // process cannot start, the update continues, and monitoring is left to the program that requested the update.
-func oversee(d place.Dirs, t agent.Trial, log hclog.Logger) []int {
+func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 	if t.Artifact == "" {
 		return nil
 	}
@@ -89,7 +89,7 @@ func oversee(d place.Dirs, t agent.Trial, log hclog.Logger) []int {
 // overseer monitors the new version after an update and rolls back if it fails. The overseer runs as a separate
 // process, from the old version's executable.
 type overseer struct {
-	dirs     place.Dirs
+	dirs     agentpath.Dirs
 	artifact string
 	log      hclog.Logger
 	mint     *local
@@ -153,17 +153,17 @@ func (o *overseer) agentExited() bool {
 	return o.agent > 1 && os.Getppid() != o.agent
 }
 
-// settle points `current` at a version that has passed its trial. If place.SkippedVersionFile excludes this version from
+// settle points `current` at a version that has passed its trial. If agentpath.SkippedVersionFile excludes this version from
 // automatic updates, settle removes that file.
 func settle(data, artifact string) error {
-	current, next := filepath.Join(data, place.CurrentLink), filepath.Join(place.VersionsDir, artifact)
+	current, next := filepath.Join(data, agentpath.CurrentLink), filepath.Join(agentpath.VersionsDir, artifact)
 	was, err := os.Readlink(current)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if was != next {
 		if was != "" {
-			if err := relink(was, filepath.Join(data, place.PreviousLink)); err != nil {
+			if err := relink(was, filepath.Join(data, agentpath.PreviousLink)); err != nil {
 				return err
 			}
 		}
@@ -171,7 +171,7 @@ func settle(data, artifact string) error {
 			return err
 		}
 	}
-	skippedFile := filepath.Join(data, place.SkippedVersionFile)
+	skippedFile := filepath.Join(data, agentpath.SkippedVersionFile)
 	if b, err := os.ReadFile(skippedFile); err == nil && strings.TrimSpace(string(b)) == artifact {
 		return durable.Remove(skippedFile)
 	}

@@ -17,15 +17,15 @@ import (
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -79,7 +79,7 @@ func finishUninstallCommand() *command.Command {
 		Run:   inInstallation(opts.finishUninstall)}
 }
 
-func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	machine := credential.Open(credential.Dir(d.Data)).Machine()
 	action, words := "uninstall", "uninstalled"
 	asOrder := orderUnreported(d, c.Getenv(sessionEnv))
@@ -104,12 +104,12 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 }
 
 // uninstallLater drains the machine and starts `agentd finish-uninstall` as a separate process.
-func (opts *uninstallOptions) uninstallLater(ctx context.Context, d place.Dirs) error {
+func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Dirs) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("cannot find this program: %w", err)
 	}
-	drain := latch.Drain(d)
+	drain := stopfile.Drain(d)
 	ownDrain := !drain.Present() // do not touch a drain that a person started
 	if ownDrain {
 		if err := control(ctx, d.Runtime, wire.PathDrain); err != nil {
@@ -125,7 +125,7 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d place.Dirs) 
 	return err
 }
 
-func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	wait, cancel := context.WithTimeout(ctx, reportWithin)
 	defer cancel()
 	for wait.Err() == nil && orderUnreported(d, c.Getenv(sessionEnv)) {
@@ -138,7 +138,7 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 	if _, gone := os.Lstat(d.Data); err == nil || gone != nil {
 		return err
 	}
-	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if opts.undrain {
 		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
@@ -148,8 +148,8 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 
 // orderUnreported reports whether the session belongs to an order whose result has not reached the
 // plane yet.
-func orderUnreported(d place.Dirs, session string) bool {
-	j, _, err := order.Open(readOnlyJournal{order.Disk(filepath.Join(d.Data, place.OrdersFile))})
+func orderUnreported(d agentpath.Dirs, session string) bool {
+	j, _, err := order.Open(readOnlyJournal{order.Disk(filepath.Join(d.Data, agentpath.OrdersFile))})
 	if err != nil {
 		return false
 	}

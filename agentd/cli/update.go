@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 type updateOptions struct {
@@ -44,7 +44,7 @@ order: its own session does not count.`,
 		Run: inInstallation(opts.run)}
 }
 
-func (opts *updateOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	if err := opts.losses.Check(); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d place.Dir
 }
 
 func (e *enrolling) current() artifact.Contents {
-	return artifact.ContentsIn(filepath.Join(e.dirs.Data, place.CurrentLink))
+	return artifact.ContentsIn(filepath.Join(e.dirs.Data, agentpath.CurrentLink))
 }
 
 // isNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
@@ -111,7 +111,7 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil || st.Artifact == b.ID {
 		return err
 	}
-	current := filepath.Join(e.dirs.Data, place.CurrentLink)
+	current := filepath.Join(e.dirs.Data, agentpath.CurrentLink)
 	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
 	// Bundle.Place switches the symlink when it finds that the running version was altered or is no longer trusted.
 	if e.isNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {

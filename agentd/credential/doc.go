@@ -15,7 +15,7 @@
 //
 // Each file names its machine and its generation and contains the digest of its secret. A file that
 // was altered or written only in part is therefore recognized and never used. It is not deleted. If
-// its name is needed, it is renamed to NAME.damaged. Package spare repairs `credential` and plane.json.
+// its name is needed, it is renamed to NAME.damaged. Package statebackup repairs `credential` and plane.json.
 //
 // # Rotation
 //

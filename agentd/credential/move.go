@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // This file updates the plane URL and the trust roots that a machine uses.
@@ -63,7 +63,7 @@ import (
 
 // Names of files in the data directory.
 const (
-	SignersFile       = place.SignersFile
+	SignersFile       = agentpath.SignersFile
 	nextPlaneFile     = "plane.next"
 	PreviousPlaneFile = "plane.previous"
 )

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
@@ -195,7 +195,7 @@ func TestLogsCanBeReadAndFollowed(t *testing.T) {
 		do()
 		m.waitFor("the log of an agent that was "+what, func() bool {
 			text := got.String()
-			return len(text) > before && text == read(t, m.data+"/"+place.LogFile)
+			return len(text) > before && text == read(t, m.data+"/"+agentpath.LogFile)
 		})
 	}
 	cancel()

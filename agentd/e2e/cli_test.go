@@ -25,8 +25,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // fleet runs a data path command of the CLI against this machine's sockets.
@@ -63,7 +63,7 @@ func (m *machine) fleetApp(to reach.Target) *command.App {
 func reachOver(to reach.Target) reach.Reach {
 	return reach.Reach{
 		Find: func(_ context.Context, _ *factory.Call, word string) (lookup.Machine, error) {
-			return lookup.Machine{ID: "m_x", Name: word, Link: new(operator.Link)}, nil
+			return lookup.Machine{ID: "m_x", Name: word, Link: new(localstate.Link)}, nil
 		},
 		Open: func(context.Context, *factory.Call, lookup.Machine) (reach.Target, error) { return to, nil },
 	}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // No order in this file sets wire.OrderPhases.Reboot, because its machine is the computer that runs the tests. Package
@@ -234,7 +234,7 @@ func TestDrainAndRemovedKeyHoldNeitherUndoNorVerification(t *testing.T) { // R47
 	c.awaitFile("began")
 	c.kill()
 	c.killSessionHosts()
-	if err := errors.Join(os.WriteFile(filepath.Join(c.data, place.DrainFile), nil, 0o600), os.Remove(filepath.Join(c.data, place.OrderSignersFile))); err != nil {
+	if err := errors.Join(os.WriteFile(filepath.Join(c.data, agentpath.DrainFile), nil, 0o600), os.Remove(filepath.Join(c.data, agentpath.OrderSignersFile))); err != nil {
 		t.Fatal(err)
 	}
 	c.start()

@@ -16,7 +16,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // runs hands out an order with a shell command, and checks its last report. It returns the output of an order that is done.
@@ -119,7 +119,7 @@ func TestVerificationStaysAsCheck(t *testing.T) { // R51
 	})
 	c.runs("unchecked", "true", till(3), "done 0")
 	c.waitFor("the end of the check", func() bool { return !strings.Contains(probe(), "release/till") })
-	if left, _ := filepath.Glob(filepath.Join(c.data, place.ReleaseChecksDir, "*")); len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(c.data, agentpath.ReleaseChecksDir, "*")); len(left) > 0 {
 		t.Errorf("the variables stay in %q", left)
 	}
 }

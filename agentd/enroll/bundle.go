@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -75,7 +75,7 @@ const SignersFile = "artifact-signers"
 func (b *Bundle) Version() string { return b.manifest.Version }
 
 // CurrentVersion returns the version that the `current` symlink points to, or "" if it is not known.
-func CurrentVersion(data string) string { return VersionIn(filepath.Join(data, place.CurrentLink)) }
+func CurrentVersion(data string) string { return VersionIn(filepath.Join(data, agentpath.CurrentLink)) }
 
 // VersionIn returns the version of the artifact that is unpacked in dir, or "" if it is not known.
 func VersionIn(dir string) string {
@@ -94,13 +94,13 @@ func CurrentIntact(data string) bool {
 	if err != nil {
 		return false
 	}
-	b, err := OpenBundle(filepath.Join(data, place.CurrentLink), signers)
+	b, err := OpenBundle(filepath.Join(data, agentpath.CurrentLink), signers)
 	return err == nil && b.intact(b.Dir) == nil
 }
 
 // CurrentUnaltered reports whether the active version still matches the content hash under which it was installed.
 func CurrentUnaltered(data string) bool {
-	dir, err := filepath.EvalSymlinks(filepath.Join(data, place.CurrentLink))
+	dir, err := filepath.EvalSymlinks(filepath.Join(data, agentpath.CurrentLink))
 	if err != nil {
 		return false
 	}
@@ -113,7 +113,7 @@ func CurrentUnaltered(data string) bool {
 // Store copies the artifact to a version directory. It hashes the files while it writes them, so
 // that the copy is exactly what was signed.
 func (b *Bundle) Store(data string) error {
-	versions := filepath.Join(data, place.VersionsDir)
+	versions := filepath.Join(data, agentpath.VersionsDir)
 	if err := os.MkdirAll(versions, 0o700); err != nil {
 		return fmt.Errorf("cannot create the versions directory: %w", err)
 	}
@@ -236,7 +236,7 @@ func (b *Bundle) copyFile(dir string, f artifact.File) error {
 // version whose signature and files are correct, setCurrent changes nothing. Only an update may replace such a
 // version, because it tests the new one first (R4).
 func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
-	current, own := filepath.Join(data, place.CurrentLink), filepath.Join(place.VersionsDir, b.ID)
+	current, own := filepath.Join(data, agentpath.CurrentLink), filepath.Join(agentpath.VersionsDir, b.ID)
 	if to, err := os.Readlink(current); err == nil {
 		if to == own {
 			return nil
@@ -262,7 +262,7 @@ func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 // Installation reads the installation ID, or creates it if it is missing. The file is created atomically and is
 // never overwritten.
 func Installation(data string) (secret.Text, error) {
-	path := filepath.Join(data, place.InstallationFile)
+	path := filepath.Join(data, agentpath.InstallationFile)
 	b, err := durable.ReadPrivate(path, 4096)
 	if errors.Is(err, fs.ErrNotExist) {
 		var id [16]byte

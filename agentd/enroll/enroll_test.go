@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 const id = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
@@ -196,7 +196,7 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 		if err := b.Place(data, signers); err != nil {
 			t.Fatal(err)
 		}
-		if to, err := os.Readlink(filepath.Join(data, place.CurrentLink)); err != nil || to != "versions/"+b.ID {
+		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != "versions/"+b.ID {
 			t.Fatal(to, err)
 		}
 		if err := b.intact(filepath.Join(data, "versions", b.ID)); err != nil {
@@ -244,7 +244,7 @@ func TestEnrollReplacesOnlyUntrustedVersion(t *testing.T) { // R3, R4
 			t.Fatal(err)
 		}
 		installed[second] = install(second, x.signers)
-		if to, err := os.Readlink(filepath.Join(data, place.CurrentLink)); err != nil || to != installed[x.want] {
+		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != installed[x.want] {
 			t.Errorf("%s: the current version is %s, %v", name, to, err)
 		}
 	}
@@ -280,7 +280,7 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 		if err == nil {
 			t.Errorf("%s: the artifact was placed", name)
 		}
-		if _, err := os.Lstat(filepath.Join(data, place.CurrentLink)); err == nil {
+		if _, err := os.Lstat(filepath.Join(data, agentpath.CurrentLink)); err == nil {
 			t.Errorf("%s: the link current exists", name)
 		}
 	}
@@ -301,7 +301,7 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	if err != nil || a.Digest() != b.Digest() || len(a.Reveal()) != 32 {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(data, place.InstallationFile), []byte("torn"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Installation(data); fault.Of(err).Code != "installation_torn" {

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // askFor is how long a copy asks. The first-boot service then starts over, and so notices a new serial number.
@@ -155,8 +155,8 @@ func refusalCode(err error) string {
 // forgetKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrTaken again.
 func (c Copy) forgetKeys() error {
 	data := func(name string) string { return filepath.Join(c.Data, name) }
-	for _, file := range []string{data(place.OrdersNoteFile), data(place.OrdersFile), data(place.SigningKeyFile),
-		c.credentialFile(), data(place.InstallationFile), c.approvalFile()} {
+	for _, file := range []string{data(agentpath.OrdersNoteFile), data(agentpath.OrdersFile), data(agentpath.SigningKeyFile),
+		c.credentialFile(), data(agentpath.InstallationFile), c.approvalFile()} {
 		if err := durable.Remove(file); err != nil {
 			return err
 		}

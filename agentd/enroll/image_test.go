@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // approvingPlane has approved one credential, and rotates it as a plane does.
@@ -74,7 +74,7 @@ func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 		}
 		joined := 0
 		for i, err := range results {
-			_, missing := os.Stat(filepath.Join(copies[i].Data, place.InstallationFile))
+			_, missing := os.Stat(filepath.Join(copies[i].Data, agentpath.InstallationFile))
 			if err == nil {
 				joined++
 			}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -69,8 +69,8 @@ func (w *writeOp) prepareOpen(file *os.File) error {
 // explain returns the error for a failed write. It names --in-place if that would work. st describes the existing
 // file, or is nil.
 func (w *writeOp) explain(err error, st fs.FileInfo) error {
-	if st == nil || w.content.OnConflict == wire.ConflictInPlace || !tree.RenameRefused(err) || unix.Access(w.at, unix.W_OK) != nil {
+	if st == nil || w.content.OnConflict == wire.ConflictInPlace || !filecopy.RenameRefused(err) || unix.Access(w.at, unix.W_OK) != nil {
 		return refusal(err, w.at)
 	}
-	return wire.Refuse(wire.CodeForbidden, "%s", wire.RefuseFile(err, "cannot replace "+w.at).Msg).WithHint(tree.InPlaceHint)
+	return wire.Refuse(wire.CodeForbidden, "%s", wire.RefuseFile(err, "cannot replace "+w.at).Msg).WithHint(filecopy.InPlaceHint)
 }

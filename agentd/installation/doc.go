@@ -1,5 +1,5 @@
 // Package installation finds an installation's directories on this machine. It collects the facts that
-// core/system/place needs, such as the account and the OS machine ID, and reads the service record. It also records
+// core/system/agentpath needs, such as the account and the OS machine ID, and reads the service record. It also records
 // which host an installation belongs to. It knows nothing else about the directories' contents.
 //
 // # Files in the data directory
@@ -28,7 +28,7 @@
 //   - `service.json`: scope, service manager, and how to start the service.
 //   - `host`, `shared` (user scope): the host that last ran the agent, and whether another host has used this home.
 //   - `service/`: the script that starts the agent under plain or OpenRC, and its state.
-//   - `activity.jsonl`: who has done what. See package activity.
+//   - `activity.jsonl`: who has done what. See package activitylog.
 //   - `through-sudo`: while it exists, the agent adds no block of the team's keys to authorized_keys.
 //   - `no-meetings`: while it exists, the machine refuses meetings.
 //   - `listen`: address of the loopback port.

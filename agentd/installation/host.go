@@ -11,39 +11,39 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
-// surveyTimeout is how long place.SurveyScript may run.
+// surveyTimeout is how long agentpath.SurveyScript may run.
 const surveyTimeout = 20 * time.Second
 
-func thisHost() place.Host {
+func thisHost() agentpath.Host {
 	name, _ := os.Hostname() // on failure, the OS machine ID alone identifies the host
-	return place.Host{Digest: place.MachineDigest(machineID()), Name: name}
+	return agentpath.Host{Digest: agentpath.MachineDigest(machineID()), Name: name}
 }
 
 // survey describes the installations found in the parent directory of `data`.
-func survey(data string) (place.Survey, error) {
+func survey(data string) (agentpath.Survey, error) {
 	parent := filepath.Dir(data)
 	computed := filepath.Join(parent, thisHost().Digest)
 	if claimed(computed) {
-		return place.Survey{{Data: computed}}, nil
+		return agentpath.Survey{{Data: computed}}, nil
 	}
 	if !exists(parent) {
 		return nil, nil
 	}
-	return runSurvey(place.SurveyScript, computed)
+	return runSurvey(agentpath.SurveyScript, computed)
 }
 
 // claimed reports whether `data` holds an installation that last ran on this host, or that has no recorded
 // host.
 func claimed(data string) bool {
-	last, err := os.ReadFile(filepath.Join(data, place.HostFile))
-	return (err != nil || bytes.Equal(last, thisHost().Line())) && exists(filepath.Join(data, place.InstallationFile))
+	last, err := os.ReadFile(filepath.Join(data, agentpath.HostFile))
+	return (err != nil || bytes.Equal(last, thisHost().Line())) && exists(filepath.Join(data, agentpath.InstallationFile))
 }
 
-func runSurvey(script string, args ...string) (place.Survey, error) {
+func runSurvey(script string, args ...string) (agentpath.Survey, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", script, "sh"}, args...)...)
@@ -52,7 +52,7 @@ func runSurvey(script string, args ...string) (place.Survey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot examine the installations of the account: %w", err)
 	}
-	return place.ParseSurvey(string(out)), nil
+	return agentpath.ParseSurvey(string(out)), nil
 }
 
 func exists(file string) bool {
@@ -60,24 +60,24 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// Resolve is like place.Resolve, but still finds this host's installation after the OS machine ID or
+// Resolve is like agentpath.Resolve, but still finds this host's installation after the OS machine ID or
 // XDG_DATA_HOME has changed.
-func Resolve(f place.Facts) (place.Dirs, error) {
-	d, err := place.Resolve(f)
-	if err != nil || f.Scope != place.User || exists(filepath.Join(d.Data, place.InstallationFile)) {
+func Resolve(f agentpath.Facts) (agentpath.Dirs, error) {
+	d, err := agentpath.Resolve(f)
+	if err != nil || f.Scope != agentpath.User || exists(filepath.Join(d.Data, agentpath.InstallationFile)) {
 		return d, err
 	}
-	s, err := runSurvey(place.HomeSurveyScript, f.Home, d.Data)
+	s, err := runSurvey(agentpath.HomeSurveyScript, f.Home, d.Data)
 	if err != nil {
 		return d, err
 	}
 	f.Data = s.Own(thisHost())
-	return place.Resolve(f)
+	return agentpath.Resolve(f)
 }
 
 // Foreign reports whether the installation in `data` belongs to another host that shares this home directory.
 func Foreign(data string) (bool, error) {
-	if !place.PerHost(data) || !exists(filepath.Join(data, place.InstallationFile)) {
+	if !agentpath.PerHost(data) || !exists(filepath.Join(data, agentpath.InstallationFile)) {
 		return false, nil
 	}
 	s, err := survey(data)
@@ -94,8 +94,8 @@ func Foreign(data string) (bool, error) {
 
 // Claim records that the installation in `data` belongs to this host.
 func Claim(data string) error {
-	file, line := filepath.Join(data, place.HostFile), thisHost().Line()
-	if have, _ := os.ReadFile(file); !place.PerHost(data) || bytes.Equal(have, line) {
+	file, line := filepath.Join(data, agentpath.HostFile), thisHost().Line()
+	if have, _ := os.ReadFile(file); !agentpath.PerHost(data) || bytes.Equal(have, line) {
 		return nil
 	}
 	return durable.WriteFile(file, line, 0o600)
@@ -104,7 +104,7 @@ func Claim(data string) error {
 // Adopt is like Claim, but refuses if the agent runs on another host, or if this host has another
 // installation.
 func Adopt(data string) error {
-	if !place.PerHost(data) {
+	if !agentpath.PerHost(data) {
 		return nil
 	}
 	s, err := survey(data)
@@ -114,7 +114,7 @@ func Adopt(data string) error {
 	if own := s.Own(thisHost()); own != "" && own != data {
 		return fault.New(fault.Refused, "two_installations", "this host already has its own installation, in %s", own)
 	}
-	if slices.ContainsFunc(s, func(c place.Candidate) bool { return c.Data == data && c.Elsewhere }) {
+	if slices.ContainsFunc(s, func(c agentpath.Candidate) bool { return c.Data == data && c.Elsewhere }) {
 		return fault.New(fault.Refused, "other_host", "the agent in %s runs on another host", data)
 	}
 	return Claim(data)
@@ -122,7 +122,7 @@ func Adopt(data string) error {
 
 // MarkShared records that the installation in `data` shares its home directory with another host.
 func MarkShared(data string) error {
-	return os.WriteFile(filepath.Join(data, place.SharedFile), nil, 0o600)
+	return os.WriteFile(filepath.Join(data, agentpath.SharedFile), nil, 0o600)
 }
 
 // OfProgram returns the data directory that contains the running executable, or "" if there is none.
@@ -132,7 +132,7 @@ func OfProgram() string {
 		self, err = filepath.EvalSymlinks(self)
 	}
 	versions := filepath.Dir(filepath.Dir(self))
-	if err != nil || filepath.Base(versions) != place.VersionsDir {
+	if err != nil || filepath.Base(versions) != agentpath.VersionsDir {
 		return ""
 	}
 	return filepath.Dir(versions)

@@ -17,13 +17,13 @@ import (
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
-// Local returns the facts about this machine that place.Resolve needs to find a user-scope installation.
-func Local(a account.Account, getenv func(string) string) place.Facts {
-	f := place.Facts{Scope: place.User, OS: runtime.GOOS, Account: a.Name, UID: a.UID, Home: a.Home, DataHome: getenv("XDG_DATA_HOME"), MachineID: machineID()}
+// Local returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
+func Local(a account.Account, getenv func(string) string) agentpath.Facts {
+	f := agentpath.Facts{Scope: agentpath.User, OS: runtime.GOOS, Account: a.Name, UID: a.UID, Home: a.Home, DataHome: getenv("XDG_DATA_HOME"), MachineID: machineID()}
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
 		sys, ok := st.Sys().(*syscall.Stat_t)
 		f.RunUser = ok && int(sys.Uid) == a.UID
@@ -35,7 +35,7 @@ func Local(a account.Account, getenv func(string) string) place.Facts {
 // directories without the UUID that ioreg prints.
 const ioregTimeout = 30 * time.Second
 
-// machineID returns the operating system's machine ID for place.Facts. The result is cached.
+// machineID returns the operating system's machine ID for agentpath.Facts. The result is cached.
 var machineID = sync.OnceValue(func() string {
 	if runtime.GOOS == "darwin" {
 		ctx, cancel := context.WithTimeout(context.Background(), ioregTimeout)
@@ -59,13 +59,13 @@ var machineID = sync.OnceValue(func() string {
 // directory and the runtime directory. By default, Find looks for the account's user-scope installation, then
 // for its system-scope installation, and then for the one that contains this program. If only the service record
 // cannot be read, Find returns the likely directories along with its error.
-func Find(a account.Account, getenv func(string) string, data, run string) (place.Dirs, error) {
+func Find(a account.Account, getenv func(string) string, data, run string) (agentpath.Dirs, error) {
 	if data == "" {
 		d, err := Resolve(Local(a, getenv))
 		if err != nil {
 			return d, err
 		}
-		sys, serr := place.Resolve(place.Facts{Scope: place.System, Account: a.Name, UID: a.UID})
+		sys, serr := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: a.Name, UID: a.UID})
 		if _, err := os.Stat(d.Data); errors.Is(err, fs.ErrNotExist) && serr == nil {
 			if _, err := os.Stat(sys.Data); err == nil {
 				d = sys
@@ -80,7 +80,7 @@ func Find(a account.Account, getenv func(string) string, data, run string) (plac
 	}
 	data, err := filepath.Abs(data)
 	if err != nil {
-		return place.Dirs{}, err
+		return agentpath.Dirs{}, err
 	}
 	if run == "" {
 		rec, err := ReadService(data)
@@ -90,17 +90,17 @@ func Find(a account.Account, getenv func(string) string, data, run string) (plac
 		case err == nil || errors.Is(err, fs.ErrNotExist):
 			run = guessRuntime(Local(a, getenv), data)
 		default:
-			return place.Dirs{Data: data, Runtime: guessRuntime(Local(a, getenv), data)}, err
+			return agentpath.Dirs{Data: data, Runtime: guessRuntime(Local(a, getenv), data)}, err
 		}
 	}
-	return place.Dirs{Data: data, Runtime: run}, nil
+	return agentpath.Dirs{Data: data, Runtime: run}, nil
 }
 
 // guessRuntime returns the runtime directory for a data directory that has no service record.
-func guessRuntime(f place.Facts, data string) string {
-	for _, scope := range []string{place.User, place.System} {
+func guessRuntime(f agentpath.Facts, data string) string {
+	for _, scope := range []string{agentpath.User, agentpath.System} {
 		f.Scope = scope
-		if d, err := place.Resolve(f); err == nil && d.Data == data {
+		if d, err := agentpath.Resolve(f); err == nil && d.Data == data {
 			return d.Runtime
 		}
 	}
@@ -109,16 +109,16 @@ func guessRuntime(f place.Facts, data string) string {
 
 // ReadService reads the service record DATA/service.json.
 func ReadService(data string) (*wire.ServiceRecord, error) {
-	b, err := os.ReadFile(filepath.Join(data, place.ServiceFile))
+	b, err := os.ReadFile(filepath.Join(data, agentpath.ServiceFile))
 	if err != nil {
 		return nil, err
 	}
 	var r wire.ServiceRecord
 	if err := json.Unmarshal(b, &r); err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", place.ServiceFile, err)
+		return nil, fmt.Errorf("cannot read %s: %w", agentpath.ServiceFile, err)
 	}
 	if r.Schema != wire.SchemaService {
-		return nil, fmt.Errorf("cannot read %s: its schema is %q, not %s", place.ServiceFile, r.Schema, wire.SchemaService)
+		return nil, fmt.Errorf("cannot read %s: its schema is %q, not %s", agentpath.ServiceFile, r.Schema, wire.SchemaService)
 	}
 	return &r, nil
 }
@@ -126,8 +126,8 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 // Prepare creates the runtime directory if it does not exist. It fails if the directory is not private (see
 // CheckPrivate), or if socket paths inside it would be too long.
 func Prepare(run string) error {
-	if len(run) > place.MaxRuntimeDir {
-		return fmt.Errorf("the path of the runtime directory %s has %d bytes; the limit is %d", run, len(run), place.MaxRuntimeDir)
+	if len(run) > agentpath.MaxRuntimeDir {
+		return fmt.Errorf("the path of the runtime directory %s has %d bytes; the limit is %d", run, len(run), agentpath.MaxRuntimeDir)
 	}
 	if err := os.MkdirAll(run, 0o700); err != nil {
 		return fmt.Errorf("cannot create the runtime directory: %w", err)
@@ -135,9 +135,9 @@ func Prepare(run string) error {
 	return CheckPrivate(run)
 }
 
-// PrepareFallback returns the directory place.Dirs.Fallback, ready for use. It fails if the directory is not
+// PrepareFallback returns the directory agentpath.Dirs.Fallback, ready for use. It fails if the directory is not
 // private.
-func PrepareFallback(d place.Dirs) (string, error) {
+func PrepareFallback(d agentpath.Dirs) (string, error) {
 	dir := d.Fallback(runtime.GOOS)
 	if dir != d.Runtime {
 		os.Mkdir(dir, 0o700) // ignore the error: dir may exist already, and CheckPrivate fails if it is unusable

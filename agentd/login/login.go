@@ -36,8 +36,8 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // maxEnv is the maximum total size of a login's environment variables, in bytes.
@@ -123,12 +123,12 @@ func Keep(data string, l *wire.SSHLogin) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(data, place.LoginFile), append(b, '\n'), 0o600)
+	return durable.WriteFile(filepath.Join(data, agentpath.LoginFile), append(b, '\n'), 0o600)
 }
 
 // Kept returns the login settings saved by Keep, or nil if none were saved.
 func Kept(data string) (*wire.SSHLogin, error) {
-	b, err := durable.ReadPrivate(filepath.Join(data, place.LoginFile), 8*maxEnv)
+	b, err := durable.ReadPrivate(filepath.Join(data, agentpath.LoginFile), 8*maxEnv)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -137,7 +137,7 @@ func Kept(data string) (*wire.SSHLogin, error) {
 	}
 	var l wire.SSHLogin
 	if json.Unmarshal(b, &l) != nil || Check(&l) != nil {
-		return nil, fmt.Errorf("%s is damaged", place.LoginFile)
+		return nil, fmt.Errorf("%s is damaged", agentpath.LoginFile)
 	}
 	if isFromFirstBoot(&l, os.Geteuid()) {
 		l.Umask = defaultUmask(readSystemFile(loginDefs))

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestPathKeepsDirectoriesOfService(t *testing.T) {
@@ -64,7 +64,7 @@ func TestKeptLoginHasEveryByte(t *testing.T) {
 	if got, err := Kept(dir); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, place.LoginFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, agentpath.LoginFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Kept(dir); err == nil {

@@ -26,7 +26,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/client/mint"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -97,7 +97,7 @@ func tokenRequest(ctx context.Context, env []string) wire.TokenMint {
 func (s *server) mint(ctx context.Context, want wire.TokenMint) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, mintWithin)
 	defer cancel()
-	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, place.MintSocket) }, want)
+	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, agentpath.MintSocket) }, want)
 	return minted.Token, err
 }
 

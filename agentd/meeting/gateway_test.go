@@ -14,7 +14,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestRootsPathLosesDirectoriesOfOthers(t *testing.T) {
@@ -65,7 +65,7 @@ func TestGatewayGetsTokenForItsLogin(t *testing.T) {
 		t.Errorf("want a refusal while the agent is down, got %v, %v", granted, err)
 	}
 
-	listener, err := net.Listen("unix", filepath.Join(runtime, place.MintSocket))
+	listener, err := net.Listen("unix", filepath.Join(runtime, agentpath.MintSocket))
 	if err != nil {
 		t.Fatal(err)
 	}

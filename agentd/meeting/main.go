@@ -19,13 +19,13 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -105,10 +105,10 @@ func (h *host) objection() *ending {
 	if signer, found := signerfile.Find(keys, h.plan.Signer); err == nil && (!found || signer.Kind() != wire.SignerFull) {
 		return &ending{wire.ExitMeetingUntrusted, "the key that asked for it was removed or narrowed"}
 	}
-	if latch.Stop(place.Dirs{Data: h.plan.Data, Runtime: h.plan.Runtime}).Present() {
+	if stopfile.Stop(agentpath.Dirs{Data: h.plan.Data, Runtime: h.plan.Runtime}).Present() {
 		return &ending{wire.ExitMeetingStopped, "a person has stopped the agent"}
 	}
-	if _, err := os.Lstat(filepath.Join(h.plan.Data, place.NoMeetingsFile)); err == nil {
+	if _, err := os.Lstat(filepath.Join(h.plan.Data, agentpath.NoMeetingsFile)); err == nil {
 		return &ending{wire.ExitMeetingStopped, "a person has turned meetings off"}
 	}
 	return nil

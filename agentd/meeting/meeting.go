@@ -29,7 +29,7 @@ const (
 type machine interface {
 	// arrive connects to the meeting place. Only one call runs at a time.
 	arrive(ctx context.Context) (waiting, error)
-	// dial connects to place.AgentSocket or place.MintSocket.
+	// dial connects to agentpath.AgentSocket or agentpath.MintSocket.
 	dial(ctx context.Context, name string) (net.Conn, error)
 	// objection returns why the meeting must end now, or nil.
 	objection() *ending

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // fakeMachine has a depot that joins the streams from a channel, and an agent that echoes the meeting's header.
@@ -109,7 +109,7 @@ func TestOnlyUseKeepsMeetingOpen(t *testing.T) { // R50
 		}
 		client, err := f.logIn(guest)
 		if err == nil {
-			_, err = client.Dial("unix", place.AgentSocket)
+			_, err = client.Dial("unix", agentpath.AgentSocket)
 		}
 		if end, after := wait(); err != nil || end.exit != 0 || after != wire.MeetingIdle {
 			t.Errorf("%v: ended after %v: %v", err, after, end)
@@ -127,15 +127,15 @@ func TestMeetingReachesOnlyAgentForEightHours(t *testing.T) { // R50
 		}
 		_, session := client.NewSession()
 		_, port := client.Dial("tcp", "127.0.0.1:80")
-		_, socket := client.Dial("unix", "../"+place.AgentSocket)
-		_, stop := ask(client, place.MintSocket, "POST "+wire.PathStop)
+		_, socket := client.Dial("unix", "../"+agentpath.AgentSocket)
+		_, stop := ask(client, agentpath.MintSocket, "POST "+wire.PathStop)
 		if session == nil || port == nil || socket == nil || stop == nil {
 			t.Errorf("want four refusals, got %v, %v, %v, %v", session, port, socket, stop)
 		}
 		if granted, _, err := client.SendRequest(wire.GatewayLogin, true, nil); granted || err != nil {
 			t.Errorf("want a refusal of the gateway's request, got %v, %v", granted, err)
 		}
-		if answer, err := ask(client, place.MintSocket, "GET "+wire.PathIdentity); err != nil || answer.Header.Get("Seen") != "s_meeting" {
+		if answer, err := ask(client, agentpath.MintSocket, "GET "+wire.PathIdentity); err != nil || answer.Header.Get("Seen") != "s_meeting" {
 			t.Errorf("want a request that names the meeting, got %v, %v", answer, err)
 		}
 		if end, after := wait(); after != wire.MeetingLife {

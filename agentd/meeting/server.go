@@ -15,7 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -161,7 +161,7 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		Port             uint32
 	}
 	if request.ChannelType() != streamLocal || ssh.Unmarshal(request.ExtraData(), &to) != nil ||
-		to.Socket != place.AgentSocket && to.Socket != place.MintSocket {
+		to.Socket != agentpath.AgentSocket && to.Socket != agentpath.MintSocket {
 		request.Reject(ssh.Prohibited, "a meeting reaches only the agent")
 		return
 	}
@@ -185,7 +185,7 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		ssh.DiscardRequests(requests)          // it returns when the person has closed the channel
 		agent.SetReadDeadline(time.Unix(1, 0)) // what the person has sent still reaches the agent
 	}()
-	if to.Socket == place.MintSocket {
+	if to.Socket == agentpath.MintSocket {
 		s.passMint(person, agent)
 	} else {
 		splice(person, agent)

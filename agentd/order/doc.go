@@ -31,7 +31,7 @@
 //
 // The session of an order with files or phases is on the disk before the write, and also continues after a boot, so it
 // is never missing. Its phase is a file of its own, because released agents drop what they do not know from the journal.
-// Package carry explains why its command still starts at most once.
+// Package orderrun explains why its command still starts at most once.
 //
 // If the session was certainly not created, the machine removes the order from the journal and gives it
 // back to the plane. If the session may exist, the order stays in the journal.

@@ -3,7 +3,7 @@ package order
 import (
 	"context"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -32,6 +32,6 @@ func SignerOf(ctx context.Context) wire.Signer {
 }
 
 func withSigner(ctx context.Context, by wire.Signer) context.Context {
-	ctx = activity.WithActor(ctx, wire.Actor{Name: by.Comment, Source: wire.SourceSignature, Key: by.Fingerprint})
+	ctx = activitylog.WithActor(ctx, wire.Actor{Name: by.Comment, Source: wire.SourceSignature, Key: by.Fingerprint})
 	return context.WithValue(ctx, signerKey{}, by)
 }

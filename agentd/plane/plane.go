@@ -33,7 +33,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/retryafter"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/protocol/wire/privacy"
+	"fleet.example/fleet/core/protocol/wire/macprivacy"
 )
 
 // Timeouts and limits for a single request.
@@ -131,7 +131,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: false}, KeepAlive: -1}
 	c, err := dialer.Or(&d)(ctx, network, addr)
 	if err != nil {
-		if hint := privacy.NetworkHint(runtime.GOOS, err); hint != "" {
+		if hint := macprivacy.NetworkHint(runtime.GOOS, err); hint != "" {
 			err = fmt.Errorf("%w (%s)", err, hint)
 		}
 		return nil, err

@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk/floor"
 )
@@ -40,7 +40,7 @@ const (
 type Files struct{ dir string }
 
 // FilesIn returns the archives in a data directory.
-func FilesIn(data string) Files { return Files{filepath.Join(data, place.ReleaseFilesDir)} }
+func FilesIn(data string) Files { return Files{filepath.Join(data, agentpath.ReleaseFilesDir)} }
 
 // Open returns the archive with this digest, or nil if it is missing or damaged. The caller must close it.
 func (f Files) Open(release, digest string) *os.File {

@@ -25,8 +25,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -42,7 +42,7 @@ const (
 // Fill replaces the missing slots. "largest" is the size in bytes of the largest file that may need the reserve. Fill
 // writes nothing if the reserve is complete. Only one goroutine of one process may call it.
 func Fill(data string, largest int64) error {
-	dir := filepath.Join(data, place.ReserveDir)
+	dir := filepath.Join(data, agentpath.ReserveDir)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -119,7 +119,7 @@ func spend(data string, write func() error, use func(slot string) bool) error {
 	if !wire.DiskFull(err) {
 		return err
 	}
-	dir := filepath.Join(data, place.ReserveDir)
+	dir := filepath.Join(data, agentpath.ReserveDir)
 	entries, _ := os.ReadDir(dir) // without a reserve, the disk is simply full
 	for _, entry := range entries {
 		own := filepath.Join(dir, "used-"+rand.Text())

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // disk is a small file system with a reserve.
@@ -61,7 +61,7 @@ func (d *disk) writes(content []byte) {
 }
 
 func (d *disk) slots() int {
-	entries, err := os.ReadDir(filepath.Join(d.dir, place.ReserveDir))
+	entries, err := os.ReadDir(filepath.Join(d.dir, agentpath.ReserveDir))
 	d.must(err)
 	return len(entries)
 }
@@ -109,7 +109,7 @@ func TestFillWaitsForRoom(t *testing.T) {
 		t.Errorf("a disk with little room has %d slots", d.slots())
 	}
 	d.must(os.Remove(filepath.Join(d.dir, "log")))
-	d.must(os.WriteFile(filepath.Join(d.dir, place.ReserveDir, "used-before-a-crash"), nil, 0o600))
+	d.must(os.WriteFile(filepath.Join(d.dir, agentpath.ReserveDir, "used-before-a-crash"), nil, 0o600))
 	if d.must(Fill(d.dir, 0)); d.slots() != minSlots {
 		t.Errorf("a disk with room has %d slots", d.slots())
 	}

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -79,7 +79,7 @@ func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 
 func listen(address string) (net.Listener, error) {
 	if !filepath.IsAbs(address) {
-		at, err := place.Loopback(address)
+		at, err := agentpath.Loopback(address)
 		if err != nil {
 			return nil, err
 		}

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -35,7 +35,7 @@ func (m *Manager) recordStart(ctx context.Context, r record) {
 // recordFailedStart records the end of a session if the error of its start says that it does not exist.
 func (m *Manager) recordFailedStart(id string, err error) {
 	if err != nil && !errors.Is(err, ErrUnclear) {
-		m.Activity.End(id, time.Now(), activity.Result(false), nil)
+		m.Activity.End(id, time.Now(), activitylog.Result(false), nil)
 	}
 }
 
@@ -56,7 +56,7 @@ func (m *Manager) recordEnd(id string) {
 	recorded := false
 	switch o.State {
 	case wire.SessionExited:
-		recorded = m.Activity.End(id, at, cmp.Or(o.CutOff, activity.Result(o.Exit == 0)), &o.Exit)
+		recorded = m.Activity.End(id, at, cmp.Or(o.CutOff, activitylog.Result(o.Exit == 0)), &o.Exit)
 	case wire.SessionGone:
 		recorded = m.Activity.End(id, at, wire.SessionGone, nil)
 	}

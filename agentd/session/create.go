@@ -14,11 +14,11 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -81,7 +81,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting, By: activity.ActorOf(ctx)}
+		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting, By: activitylog.ActorOf(ctx)}
 	rec.MarksRead = true
 	rec.Name = req.Name
 	rec.HangUp = req.HangUp
@@ -303,8 +303,8 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 // Variables returns the variables that name places in the data directory, as K=V.
 func Variables(data string) []string {
 	return []string{
-		"FLEET_AGENTD=" + filepath.Join(data, place.CurrentLink, "agentd"),
-		"FLEET_FACTS=" + filepath.Join(data, place.FactsDir),
-		"FLEET_CHECKS=" + filepath.Join(data, place.ChecksDir),
+		"FLEET_AGENTD=" + filepath.Join(data, agentpath.CurrentLink, "agentd"),
+		"FLEET_FACTS=" + filepath.Join(data, agentpath.FactsDir),
+		"FLEET_CHECKS=" + filepath.Join(data, agentpath.ChecksDir),
 	}
 }

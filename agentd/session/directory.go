@@ -14,12 +14,12 @@ import (
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
 // People need a session to repair a disk that is full or read-only. If a session's directory cannot be created
-// in the data directory, it is created in the "reserve", a subdirectory of place.Dirs.Fallback. A session
+// in the data directory, it is created in the "reserve", a subdirectory of agentpath.Dirs.Fallback. A session
 // stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
 	reserveLimit = 4 << 20  // output limit, in bytes, for a session stored in the reserve
@@ -31,7 +31,9 @@ const (
 )
 
 // Dirs returns the directories of the installation.
-func (m *Manager) Dirs() place.Dirs { return place.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run} }
+func (m *Manager) Dirs() agentpath.Dirs {
+	return agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}
+}
 
 func (m *Manager) fallback() string { return m.Dirs().Fallback(runtime.GOOS) }
 

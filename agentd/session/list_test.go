@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -59,7 +59,7 @@ func TestNameBelongsToOnePerson(t *testing.T) {
 		t.Fatal(err)
 	}
 	for person, want := range map[string]error{"dana": ErrNameTaken, "mo": nil, "": nil} {
-		if err := m.checkNameIsFree(activity.WithActor(t.Context(), wire.Actor{Name: person}), "api"); err != want {
+		if err := m.checkNameIsFree(activitylog.WithActor(t.Context(), wire.Actor{Name: person}), "api"); err != want {
 			t.Errorf("%q: got %v, want %v", person, err, want)
 		}
 	}

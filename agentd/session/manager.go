@@ -28,7 +28,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
@@ -65,8 +65,8 @@ type Manager struct {
 	Host      string
 	Machine   func() string
 	Log       hclog.Logger
-	Activity  *activity.Record // can be nil
-	Changed   func()           // called when the result of Unusable has changed
+	Activity  *activitylog.Record // can be nil
+	Changed   func()              // called when the result of Unusable has changed
 	// Started, if it is not nil, is called after a session has started. It must not block.
 	Started func()
 	// Ended, if it is not nil, is called after the session of an order has ended. It must not block.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"fleet.example/fleet/agentd/activity"
+	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -14,7 +14,7 @@ import (
 // caller returns the person who makes a request. At a meeting, that is the name of the person's login, as it is over SSH, so
 // both paths find the same sessions.
 func (m *Manager) caller(ctx context.Context) string {
-	name := activity.ActorOf(ctx).Name
+	name := activitylog.ActorOf(ctx).Name
 	if r, err := m.load(MeetingOf(ctx)); err == nil && r.Meeting != nil {
 		return cmp.Or(r.Meeting.Person, name)
 	}

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/agentd/spool"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -150,7 +150,7 @@ func (m *Manager) Finished(id string) bool {
 
 // OrderOutput returns the output of the latest session that has run an order with this ID, or ErrNotFound. It only
 // reads files, so it works beside a running agentd.
-func (m *Manager) OrderOutput(order string) (*spool.Stored, error) {
+func (m *Manager) OrderOutput(order string) (*outputspool.Stored, error) {
 	ids, err := m.ids()
 	if err != nil {
 		return nil, err
@@ -165,5 +165,5 @@ func (m *Manager) OrderOutput(order string) (*spool.Stored, error) {
 	if latest == nil || order == "" {
 		return nil, ErrNotFound
 	}
-	return spool.Open(filepath.Join(m.dirOf(latest.ID), shim.SpoolDir))
+	return outputspool.Open(filepath.Join(m.dirOf(latest.ID), shim.SpoolDir))
 }

@@ -7,12 +7,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // slotSize is the size of one batch slot: a frame header plus a full record of output.
-const slotSize = frame.DataRoom + spool.MaxRecord
+const slotSize = frame.DataRoom + outputspool.MaxRecord
 
 // batch is a buffer that receives command output in one read and is sent to a client in one write. It is
 // divided into adjacent slots, one per frame. Each slot reserves frame.DataRoom bytes for the frame header.
@@ -53,6 +53,6 @@ func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	case n <= 0:
 		return nil, io.EOF
 	}
-	headers := (n + spool.MaxRecord - 1) / spool.MaxRecord
+	headers := (n + outputspool.MaxRecord - 1) / outputspool.MaxRecord
 	return b.buf[:n+headers*frame.DataRoom], nil
 }

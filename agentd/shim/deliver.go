@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
@@ -32,8 +32,8 @@ const writeSize = 2 * frame.MaxData
 type outbox struct {
 	lock chan struct{} // a mutex with a timeout; the channel is full while the lock is held
 
-	next     *spool.Cursor // nil before the client is attached and after it has disconnected
-	unsent   []byte        // the rest of a frame that was sent only in part
+	next     *outputspool.Cursor // nil before the client is attached and after it has disconnected
+	unsent   []byte              // the rest of a frame that was sent only in part
 	tail     tailState
 	sentExit bool
 
@@ -41,7 +41,7 @@ type outbox struct {
 }
 
 // open sets the frames to send first, and the cursor for the output that follows.
-func (o *outbox) open(first []byte, from *spool.Cursor) {
+func (o *outbox) open(first []byte, from *outputspool.Cursor) {
 	o.lock <- struct{}{}
 	o.unsent, o.next = first, from
 	<-o.lock
@@ -61,7 +61,7 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		var few [maxBatch][]byte
 		recs := few[:0]
 		for at := 0; at < len(framed); at += slotSize {
-			recs = append(recs, framed[at+frame.DataRoom-spool.Room:min(at+slotSize, len(framed))])
+			recs = append(recs, framed[at+frame.DataRoom-outputspool.Room:min(at+slotSize, len(framed))])
 		}
 		// If the spool fills up, Record stores only some of the records. Deliver those before calling Record
 		// again, because the next call blocks until a client acknowledges output.
@@ -71,7 +71,7 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		}
 		s.lastOutput.Store(time.Now().UnixNano())
 		for _, rec := range recs[:n] {
-			s.terminal.scan(rec[spool.Room:])
+			s.terminal.scan(rec[outputspool.Room:])
 		}
 		stored := min(n*slotSize, len(framed))
 		s.deliver(stream, framed[:stored], end)
@@ -82,7 +82,7 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 
 // deliver sends `framed` to all clients. This output is already in the spool, and `end` is the spool
 // position just after it.
-func (s *session) deliver(stream byte, framed []byte, end spool.Position) {
+func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) {
 	var few [4]*conn
 	clients := few[:0]
 	s.mu.Lock()
@@ -98,7 +98,7 @@ func (s *session) deliver(stream byte, framed []byte, end spool.Position) {
 	records := (len(framed) + slotSize - 1) / slotSize
 	from := end.Offset - int64(len(framed)-records*frame.DataRoom)
 	for i := range records {
-		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameOf(stream), max(from, 0)+int64(i)*spool.MaxRecord)
+		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
 	}
 	until := time.Now().Add(deliverTimeout)
 	for _, c := range clients {
@@ -110,7 +110,7 @@ func (s *session) deliver(stream byte, framed []byte, end spool.Position) {
 // client must accept at least one record before the deadline `until`. Each time it does, the deadline is
 // extended. If the client is too slow, or has not received all earlier output, deliver wakes send(), which
 // reads the output from the spool. deliver returns the deadline for the next client.
-func (c *conn) deliver(framed []byte, at int64, end spool.Position, until time.Time) time.Time {
+func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until time.Time) time.Time {
 	o := &c.outbox
 	select {
 	case o.lock <- struct{}{}:
@@ -231,13 +231,13 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 }
 
 func frameOf(stream byte) frame.Type {
-	if stream == spool.Stderr {
+	if stream == outputspool.Stderr {
 		return frame.Stderr
 	}
 	return frame.Stdout
 }
 
-func appendChunk(b []byte, chunk spool.Chunk) []byte {
+func appendChunk(b []byte, chunk outputspool.Chunk) []byte {
 	if chunk.Data == nil {
 		return frame.AppendLost(b, chunk.Offset, chunk.To)
 	}

@@ -11,14 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
 )
 
 // newTestSession returns a session without a command. Its output is what the test passes to
 // writeOutput.
-func newTestSession(sp *spool.Spool) *session {
+func newTestSession(sp *outputspool.Spool) *session {
 	return &session{cfg: &Config{ID: "s_1"}, digest: secret.Of("fx_t").Digest(), spool: sp,
 		conns: map[*conn]struct{}{}, connClosed: make(chan struct{}, 1), exited: make(chan struct{})}
 }
@@ -27,7 +27,7 @@ func newTestSession(sp *spool.Spool) *session {
 // spool is full.
 func newLimitedTestSession(t *testing.T, dir string) *session {
 	t.Helper()
-	sp, err := spool.Create(dir+"/spool", 0, false)
+	sp, err := outputspool.Create(dir+"/spool", 0, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func (s *session) connect(t *testing.T) net.Conn {
 // output returns data in the format in which a pump passes it to writeOutput.
 func output(data string) (framed []byte) {
 	for len(data) > 0 {
-		n := min(len(data), spool.MaxRecord)
+		n := min(len(data), outputspool.MaxRecord)
 		framed = append(append(framed, make([]byte, frame.DataRoom)...), data[:n]...)
 		data = data[n:]
 	}
@@ -67,7 +67,7 @@ func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 		begun := time.Now()
 		for range works / time.Millisecond {
 			time.Sleep(time.Millisecond)
-			if err := s.writeOutput(spool.Stdout, output("line\n")); err != nil {
+			if err := s.writeOutput(outputspool.Stdout, output("line\n")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -127,12 +127,12 @@ func TestClientGetsStoredOutputWhileCommandWaits(t *testing.T) { // R34
 				got.Add(int64(len(p) - 8))
 			}
 		}()
-		const batch = maxBatch * spool.MaxRecord
+		const batch = maxBatch * outputspool.MaxRecord
 		done := make(chan error, 1)
 		go func() {
 			var err error
-			for range 4 * spool.MinLimit / batch {
-				err = errors.Join(err, s.writeOutput(spool.Stdout, output(strings.Repeat("x", batch))))
+			for range 4 * outputspool.MinLimit / batch {
+				err = errors.Join(err, s.writeOutput(outputspool.Stdout, output(strings.Repeat("x", batch))))
 			}
 			done <- err
 		}()
@@ -180,8 +180,8 @@ func TestOtherClientsDoNotAcknowledgeForStarter(t *testing.T) { // R34
 				starter.Close()
 				synctest.Wait()
 				begun := time.Now()
-				for range 3 * spool.MinLimit / spool.MaxRecord {
-					if err := s.writeOutput(spool.Stdout, output(strings.Repeat("x", spool.MaxRecord))); err != nil {
+				for range 3 * outputspool.MinLimit / outputspool.MaxRecord {
+					if err := s.writeOutput(outputspool.Stdout, output(strings.Repeat("x", outputspool.MaxRecord))); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -212,14 +212,14 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
-	sp, err := spool.Create(t.TempDir()+"/spool", 0, false)
+	sp, err := outputspool.Create(t.TempDir()+"/spool", 0, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := newTestSession(sp)
-	const total = 4 * spool.MaxRecord
-	for range total / spool.MaxRecord {
-		if err := s.writeOutput(spool.Stdout, output(strings.Repeat("x", spool.MaxRecord))); err != nil {
+	const total = 4 * outputspool.MaxRecord
+	for range total / outputspool.MaxRecord {
+		if err := s.writeOutput(outputspool.Stdout, output(strings.Repeat("x", outputspool.MaxRecord))); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -61,7 +61,7 @@ type link struct {
 var (
 	pauses = rapid.SampledFrom([]time.Duration{0, 0, 0, time.Millisecond, deliverTimeout, lagPause, drainTimeout + time.Second})
 	resets = rapid.OneOf(rapid.Just(math.MaxInt), rapid.IntRange(0, 300_000))
-	sizes  = rapid.SampledFrom([]int{1, 7, 100, 5000, spool.MaxRecord, 300_000})
+	sizes  = rapid.SampledFrom([]int{1, 7, 100, 5000, outputspool.MaxRecord, 300_000})
 )
 
 func scenarios(r *rapid.T) scenario {
@@ -106,7 +106,7 @@ const testTimeout = 24 * time.Hour
 
 // run plays the scenario and returns what went wrong.
 func (c *scenario) run(dir string) error {
-	sp, err := spool.Create(dir+"/"+SpoolDir, 0, c.drop)
+	sp, err := outputspool.Create(dir+"/"+SpoolDir, 0, c.drop)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (c *scenario) run(dir string) error {
 		}
 		var outs sync.WaitGroup
 		for i, pieces := range c.outs {
-			outs.Go(func() { s.write(spool.Stdout+byte(i), pieces) })
+			outs.Go(func() { s.write(outputspool.Stdout+byte(i), pieces) })
 		}
 		outs.Wait()
 		sp.Close()
@@ -154,7 +154,7 @@ func (s *session) write(stream byte, pieces []burst) {
 	for _, p := range pieces {
 		time.Sleep(p.pause)
 		for left := p.n; left > 0; {
-			data := make([]byte, min(left, maxBatch*spool.MaxRecord))
+			data := make([]byte, min(left, maxBatch*outputspool.MaxRecord))
 			for i := range data {
 				data[i] = written(stream, at+i)
 			}
@@ -208,7 +208,7 @@ func (c *scenario) compare(clients []*received) error {
 	}
 	// The spool is allowed to delete output that all connected clients have received, even if
 	// another client is disconnected and has not received it.
-	if lost && !c.drop && (len(clients) == 1 || total < spool.MinLimit/2 || c.waitForClients && !torn) {
+	if lost && !c.drop && (len(clients) == 1 || total < outputspool.MinLimit/2 || c.waitForClients && !torn) {
 		return errors.New("output is lost")
 	}
 	if lost {
@@ -246,7 +246,7 @@ func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
 			}
 		})
 	}
-	a := agentclient.Attachment{Patience: testTimeout, Stdout: get(spool.Stdout), Stderr: get(spool.Stderr), Lost: func(from, to int64) {
+	a := agentclient.Attachment{Patience: testTimeout, Stdout: get(outputspool.Stdout), Stderr: get(outputspool.Stderr), Lost: func(from, to int64) {
 		s.lost = true
 		s.got = append(s.got, make([]uint16, to-from)...)
 	}, Connected: func(is bool) {

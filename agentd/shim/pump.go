@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 )
 
 const (
@@ -59,7 +59,7 @@ func (p *pumps) run(i int) {
 	defer p.markDone(i)
 	f, b := p.outs[i], newBatch(1)
 	take := func(framed []byte) bool {
-		return len(framed) == 0 || p.to.writeOutput(spool.Stdout+byte(i), framed) == nil
+		return len(framed) == 0 || p.to.writeOutput(outputspool.Stdout+byte(i), framed) == nil
 	}
 	for p.startWaiting(i) {
 		framed, err := b.read(f, false)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
@@ -87,7 +87,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 		}
 	}
 	sink := &blockingWriter{started: make(chan struct{}), proceed: make(chan struct{})}
-	write(spool.MaxRecord) // a full record, so that the pump makes the pipe larger
+	write(outputspool.MaxRecord) // a full record, so that the pump makes the pipe larger
 	p := (&command{outs: []*os.File{r}}).pump(sink)
 	<-sink.started
 	sink.proceed <- struct{}{}
@@ -116,7 +116,7 @@ func TestStopEndsIdlePump(t *testing.T) {
 	}
 	defer r.Close()
 	defer w.Close()
-	s, err := spool.Create(t.TempDir()+"/spool", 0, false)
+	s, err := outputspool.Create(t.TempDir()+"/spool", 0, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func TestStopEndsPumpOfEndlessOutput(t *testing.T) {
 			}
 		}
 	}()
-	s, err := spool.Create(t.TempDir()+"/spool", 0, true)
+	s, err := outputspool.Create(t.TempDir()+"/spool", 0, true)
 	if err != nil {
 		t.Fatal(err)
 	}

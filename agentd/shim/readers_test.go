@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
@@ -29,8 +29,8 @@ func newFollowedSession(t *testing.T, dir string) *session {
 
 func (s *session) print(t *testing.T, text string) {
 	t.Helper()
-	for record := range slices.Chunk([]byte(text), spool.MaxRecord) {
-		if err := s.writeOutput(spool.Stdout, output(string(record))); err != nil {
+	for record := range slices.Chunk([]byte(text), outputspool.MaxRecord) {
+		if err := s.writeOutput(outputspool.Stdout, output(string(record))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -83,7 +83,7 @@ func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
 					client.Go(func() { c.does(nc) })
 				}
 				begun := time.Now()
-				s.print(t, strings.Repeat("x", 3*spool.MinLimit))
+				s.print(t, strings.Repeat("x", 3*outputspool.MinLimit))
 				if took := time.Since(begun).Truncate(time.Second); took != c.waits {
 					t.Errorf("the command waited for %v, want %v", took, c.waits)
 				}
@@ -145,7 +145,7 @@ func TestDeliveredOutputOfRshIsDeleted(t *testing.T) {
 		s.cfg.HangUp = true
 		nc, r := s.attach(t, "rsync")
 		defer nc.Close()
-		s.print(t, strings.Repeat("x", spool.MinLimit/2))
+		s.print(t, strings.Repeat("x", outputspool.MinLimit/2))
 		s.spool.Close()
 		if oldest := s.spool.State().Oldest; oldest != 0 {
 			t.Errorf("%d bytes were deleted before their delivery", oldest)

@@ -5,7 +5,7 @@ import (
 	"net"
 	"time"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
@@ -41,7 +41,7 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if e, err := ReadExit(dir); err == nil {
 		exit = frame.ExitStatus{End: e.End, SessionExit: e.SessionExit}
 	}
-	st, err := spool.Open(dir + "/" + SpoolDir)
+	st, err := outputspool.Open(dir + "/" + SpoolDir)
 	if err != nil {
 		return nil, err
 	}

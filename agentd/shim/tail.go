@@ -5,7 +5,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/text/ansi"
 )
@@ -76,7 +76,7 @@ func (c *conn) redrawIfCaughtUp() {
 }
 
 // nextBoundary returns the offset of the boundary in a cursor's next record, and closes the cursor.
-func nextBoundary(cursor *spool.Cursor) int64 {
+func nextBoundary(cursor *outputspool.Cursor) int64 {
 	defer cursor.Close()
 	at := cursor.At()
 	chunk, _, _ := cursor.Next(frame.MaxData) // the cursor that sends the output reports an error

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/cgroup"
-	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
 
-// A session with Config.Carrier can outlive its session host: see Unfinished, and package carry for the whole argument.
+// A session with Config.Carrier can outlive its session host: see Unfinished, and package orderrun for the whole argument.
 
 // Files in the directory of such a session.
 const (
@@ -161,10 +161,10 @@ func BeginCommand(dir string) error {
 
 // openSpool creates the session's spool. For a session that continues, it first removes the traces of the former job.
 // The caller holds the session's lock.
-func openSpool(c *Config) (*spool.Spool, error) {
+func openSpool(c *Config) (*outputspool.Spool, error) {
 	dir := filepath.Join(c.Dir, SpoolDir)
 	if !c.Continues {
-		return spool.Create(dir, c.Limit, c.Drop)
+		return outputspool.Create(dir, c.Limit, c.Drop)
 	}
 	if !Unfinished(c.Dir) {
 		return nil, errors.New("the session has ended")
@@ -178,7 +178,7 @@ func openSpool(c *Config) (*spool.Spool, error) {
 			break
 		}
 	}
-	return spool.Reopen(dir, c.Limit, c.Drop)
+	return outputspool.Reopen(dir, c.Limit, c.Drop)
 }
 
 // unfinished reports whether another session host will continue the session after this one.

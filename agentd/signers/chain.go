@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // A change writes the record of the list's number, then the signers, and then the chain. After a crash, the machine
@@ -23,7 +23,7 @@ import (
 // Chain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
 // can replace it.
 func Chain(data string) *teamlist.InForce {
-	text, err := durable.ReadPrivate(filepath.Join(data, place.TeamChainFile), teamlist.MaxUpdate)
+	text, err := durable.ReadPrivate(filepath.Join(data, agentpath.TeamChainFile), teamlist.MaxUpdate)
 	if err != nil {
 		return nil
 	}
@@ -33,13 +33,13 @@ func Chain(data string) *teamlist.InForce {
 
 // chainStoredAfter reports whether the machine has stored its lists after the order with this number was signed.
 func chainStoredAfter(data string, number Number) bool {
-	info, err := os.Stat(filepath.Join(data, place.TeamChainFile))
+	info, err := os.Stat(filepath.Join(data, agentpath.TeamChainFile))
 	return err == nil && Number(info.ModTime().UnixMilli()) > number
 }
 
 // stagedLists returns the lists that steps have brought, or nil.
 func stagedLists(data string) *teamlist.Staged {
-	text, _ := durable.ReadPrivate(filepath.Join(data, place.TeamStagedFile), teamlist.MaxUpdate) // the steps can be repeated
+	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.TeamStagedFile), teamlist.MaxUpdate) // the steps can be repeated
 	return teamlist.LoadStaged(text)
 }
 
@@ -48,7 +48,7 @@ func storeStaged(data string, staged *teamlist.Staged) error {
 	if staged == nil {
 		return nil
 	}
-	if err := reserve.WriteFile(filepath.Join(data, place.TeamStagedFile), staged.Format()); err != nil {
+	if err := reserve.WriteFile(filepath.Join(data, agentpath.TeamStagedFile), staged.Format()); err != nil {
 		return fmt.Errorf("cannot store the team's lists: %w", err)
 	}
 	return nil
@@ -72,7 +72,7 @@ func stageStep(ctx context.Context, data string, step teamlist.Update) error {
 
 // storeChain deletes the file if "inForce" is nil. A new list ends the staged ones.
 func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
-	file := filepath.Join(data, place.TeamChainFile)
+	file := filepath.Join(data, agentpath.TeamChainFile)
 	if inForce != nil {
 		err = reserve.WriteFile(file, inForce.ForNewParty().Format())
 	} else if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
@@ -82,7 +82,7 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 		return fmt.Errorf("cannot store the team's lists: %w", err)
 	}
 	if before != nil && inForce != nil && before.Head.Digest != inForce.Head.Digest {
-		os.Remove(filepath.Join(data, place.TeamStagedFile)) // a file that stays grants nothing
+		os.Remove(filepath.Join(data, agentpath.TeamStagedFile)) // a file that stays grants nothing
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func must[T any](value T, err error) T {
@@ -214,7 +214,7 @@ func TestOrderBringsLists(t *testing.T) { // R49
 func TestOrderBeginsChainOnlyInItsTeam(t *testing.T) { // R49
 	c := newCheckout()
 	m := newChainMachine(t, c)
-	if err := os.WriteFile(filepath.Join(m.data, place.TeamChainFile), []byte("damaged"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamChainFile), []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	next := c.edit(dana, adding(zed)).inForce().Update("")
@@ -258,7 +258,7 @@ func TestKeyThatOlderAgentTookFromLimitedKeyEnds(t *testing.T) { // R46
 	m := newChainMachine(t, c)
 	stored := c.inForce().Update("")
 	stored.Additions = c.addKey(mo, zed).additions
-	if err := os.WriteFile(filepath.Join(m.data, place.TeamChainFile), stored.Format(), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	must(Set(m.data, []wire.Signer{must(teamlist.ParseKey(`command="true" ` + zed.key().Key))}, Now))

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/agentd/spare"
+	"fleet.example/fleet/agentd/statebackup"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -75,7 +75,7 @@ func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error)
 		return dropped, err
 	}
 	for _, l := range lists { // a list that is lost and has no keys to get is not written
-		err = errors.Join(err, spare.Forget(filepath.Join(data, l.name)))
+		err = errors.Join(err, statebackup.Forget(filepath.Join(data, l.name)))
 	}
 	return dropped, err
 }

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // filesWith returns the names of the lists that contain a key.
@@ -34,7 +34,7 @@ func writeList(t *testing.T, data, name, text string) {
 
 func TestKeyIsOnlyInFileOfItsLatestKind(t *testing.T) { // R37
 	line, _ := key(t, "a")
-	fileOf := map[string]string{"": place.SignersFile, "orders-only ": place.OrderSignersFile, `command="id" `: place.LimitedSignersFile}
+	fileOf := map[string]string{"": agentpath.SignersFile, "orders-only ": agentpath.OrderSignersFile, `command="id" `: agentpath.LimitedSignersFile}
 	for first := range fileOf {
 		for second, want := range fileOf {
 			data := t.TempDir()
@@ -67,13 +67,13 @@ func TestListShowsWidestRightThatAnAgentGrants(t *testing.T) {
 	data := t.TempDir()
 	both, _ := key(t, "a")
 	edited, _ := key(t, "b")
-	writeList(t, data, place.LimitedSignersFile, `command="id" `+both)
-	writeList(t, data, place.SignersFile, `command="id" `+edited+"\n"+both)
+	writeList(t, data, agentpath.LimitedSignersFile, `command="id" `+both)
+	writeList(t, data, agentpath.SignersFile, `command="id" `+edited+"\n"+both)
 	all, err := List(data)
 	if err != nil || len(all) != 2 || all[0].Key != both || all[0].Kind() != wire.SignerFull || all[1].Kind() != wire.SignerLimited {
 		t.Errorf("%+v, %v", all, err)
 	}
-	writeList(t, data, place.LimitedSignersFile, both)
+	writeList(t, data, agentpath.LimitedSignersFile, both)
 	if _, err := List(data); err == nil {
 		t.Error("a limited key without limits is accepted")
 	}
@@ -82,9 +82,9 @@ func TestListShowsWidestRightThatAnAgentGrants(t *testing.T) {
 func TestRemovalReachesEveryFileThatCanBeRead(t *testing.T) {
 	data := t.TempDir()
 	line, k := key(t, "a")
-	writeList(t, data, place.SignersFile, line)
-	writeList(t, data, place.OrderSignersFile, "damaged")
-	writeList(t, data, place.LimitedSignersFile, `command="id" `+line)
+	writeList(t, data, agentpath.SignersFile, line)
+	writeList(t, data, agentpath.OrderSignersFile, "damaged")
+	writeList(t, data, agentpath.LimitedSignersFile, `command="id" `+line)
 	_, err := Remove(data, []string{ssh.FingerprintSHA256(k) + "="}, 1)
 	if left := filesWith(data, line); err == nil || len(left) > 0 {
 		t.Errorf("the key is in %v, and the error is %v", left, err)
@@ -94,8 +94,8 @@ func TestRemovalReachesEveryFileThatCanBeRead(t *testing.T) {
 func TestReplaceNamesDroppedKeys(t *testing.T) {
 	data := t.TempDir()
 	line, _ := key(t, "a")
-	writeList(t, data, place.SignersFile, "damaged")
-	writeList(t, data, place.LimitedSignersFile, `command="id" `+line)
+	writeList(t, data, agentpath.SignersFile, "damaged")
+	writeList(t, data, agentpath.LimitedSignersFile, `command="id" `+line)
 	dropped, err := Replace(data, nil)
 	all, listErr := List(data)
 	if err != nil || listErr != nil || len(dropped) != 1 || len(all) > 0 {

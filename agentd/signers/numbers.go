@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // Number says where a change of the signers stands among all changes. It is the time at which a person asked for
@@ -47,7 +47,7 @@ var ErrRemovedSince = errors.New("the key was given other rights or removed afte
 type removals map[string]Number
 
 func readRemovals(data string) (removals, error) {
-	file := filepath.Join(data, place.RemovedSignersFile)
+	file := filepath.Join(data, agentpath.RemovedSignersFile)
 	all := removals{}
 	b, err := durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -120,7 +120,7 @@ func recordRemoval(data string, fingerprints []string, number Number) error {
 	if err != nil {
 		return err
 	}
-	if err := reserve.WriteFile(filepath.Join(data, place.RemovedSignersFile), b); err != nil {
+	if err := reserve.WriteFile(filepath.Join(data, agentpath.RemovedSignersFile), b); err != nil {
 		return fmt.Errorf("cannot record the removal: %w", err)
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37
@@ -36,7 +36,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 	f.Fuzz(func(t *testing.T, record []byte) {
 		data := t.TempDir()
 		line, k := key(t, "a")
-		err := os.WriteFile(filepath.Join(data, place.RemovedSignersFile), record, 0o600)
+		err := os.WriteFile(filepath.Join(data, agentpath.RemovedSignersFile), record, 0o600)
 		if err == nil {
 			_, err = add(data, []byte(line), false, Now)
 		}

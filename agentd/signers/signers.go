@@ -27,11 +27,11 @@ import (
 	"strings"
 
 	"fleet.example/fleet/agentd/reserve"
-	"fleet.example/fleet/agentd/spare"
+	"fleet.example/fleet/agentd/statebackup"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 const (
@@ -47,9 +47,9 @@ type list struct {
 
 // lists has the widest rights first.
 var lists = []list{
-	{place.SignersFile, wire.SignerFull},
-	{place.OrderSignersFile, wire.SignerOrdersOnly},
-	{place.LimitedSignersFile, wire.SignerLimited},
+	{agentpath.SignersFile, wire.SignerFull},
+	{agentpath.OrderSignersFile, wire.SignerOrdersOnly},
+	{agentpath.LimitedSignersFile, wire.SignerLimited},
 }
 
 // read returns the keys in the file. A line that a person has added can narrow its key further than the file does.
@@ -62,7 +62,7 @@ func (l list) read(data string) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	if l.kind == wire.SignerLimited && spare.Flipped(file) { // the bit could widen a limit
+	if l.kind == wire.SignerLimited && statebackup.Flipped(file) { // the bit could widen a limit
 		return nil, fmt.Errorf("cannot read the signers: %s is damaged", file)
 	}
 	keys, _, err := signerfile.Parse(b)

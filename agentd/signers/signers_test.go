@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 func key(t testing.TB, seed string) (line string, k ssh.PublicKey) {
@@ -45,7 +45,7 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 		t.Errorf("%v, %v", keys, err)
 	}
 	// agentd/credential reads this file when it verifies a statement.
-	statements, err := artifact.LoadSigners(filepath.Join(data, place.SignersFile))
+	statements, err := artifact.LoadSigners(filepath.Join(data, agentpath.SignersFile))
 	if err != nil || len(statements) != 1 {
 		t.Errorf("%v, %v", statements, err)
 	}
@@ -74,7 +74,7 @@ func TestAddingAgainWidensKey(t *testing.T) {
 func TestDamagedListIsNotReplaced(t *testing.T) {
 	data := t.TempDir()
 	line, _ := key(t, "a")
-	file := filepath.Join(data, place.SignersFile)
+	file := filepath.Join(data, agentpath.SignersFile)
 	if err := os.WriteFile(file, []byte("ssh-ed25519 A\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

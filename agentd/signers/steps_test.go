@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // rsaLine returns a public key of 4,096 bits. It has no private key, which would take seconds to find.
@@ -51,7 +51,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 				if Chain(m.data).Head.Digest != end.Head.Digest || len(have) != len(end.Keys) || has(have, mo.key().Fingerprint) {
 					t.Errorf("the machine has %d signers, and list %d", len(have), Chain(m.data).Head.Number)
 				}
-				if size := must(os.Stat(filepath.Join(m.data, place.TeamChainFile))).Size(); size > signerfile.MaxSize {
+				if size := must(os.Stat(filepath.Join(m.data, agentpath.TeamChainFile))).Size(); size > signerfile.MaxSize {
 					t.Errorf("the machine stores %d bytes", size)
 				}
 			}

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
-	"fleet.example/fleet/core/system/place"
 )
 
 // teamLockWithin is how long a sync waits for another one.
@@ -91,7 +91,7 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 func lockTeam(ctx context.Context, data string) (unlock func() error, err error) {
 	var lock *os.File
 	err = reserve.Retry(data, func() (err error) {
-		lock, err = os.OpenFile(filepath.Join(data, place.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
+		lock, err = os.OpenFile(filepath.Join(data, agentpath.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
 		return err
 	})
 	if err != nil {
@@ -107,7 +107,7 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 // readRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
 // removal. The record of removals still refuses a delayed order.
 func readRecords(data string) (records map[string]signerfile.TeamRecord) {
-	if durable.ReadJSON(filepath.Join(data, place.TeamListFile), &records) != nil || records == nil {
+	if durable.ReadJSON(filepath.Join(data, agentpath.TeamListFile), &records) != nil || records == nil {
 		return map[string]signerfile.TeamRecord{}
 	}
 	return records
@@ -120,7 +120,7 @@ func recordNumber(data string, list signerfile.TeamList) error {
 	if err != nil {
 		return err
 	}
-	return reserve.WriteFile(filepath.Join(data, place.TeamListFile), text)
+	return reserve.WriteFile(filepath.Join(data, agentpath.TeamListFile), text)
 }
 
 // Sync gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.

@@ -15,7 +15,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/protocol/wire/privacy"
+	"fleet.example/fleet/core/protocol/wire/macprivacy"
 )
 
 // nameScan watches a tree by name, for systems without inotify. It can miss a directory that is
@@ -56,7 +56,7 @@ func nameScanError(err error, path string) error {
 			Hint: "raise the limit on open files (kern.maxfilesperproc on darwin), or watch fewer files, for example with --shallow"}
 	case errors.Is(err, fs.ErrPermission):
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account has no permission to read %s", path),
-			Hint: privacy.FileHint(runtime.GOOS, err, path)}
+			Hint: macprivacy.FileHint(runtime.GOOS, err, path)}
 	}
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }

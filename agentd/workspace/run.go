@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/agentd/oom"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 const (
@@ -171,7 +171,7 @@ func WithOutput(ctx context.Context, w io.Writer) context.Context {
 func (m *Manager) script(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
 	file, err := writeScript(filepath.Join(m.Dir, recordsDir), what, text)
 	if err != nil {
-		if dir, unusable := installation.PrepareFallback(place.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}); unusable == nil {
+		if dir, unusable := installation.PrepareFallback(agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}); unusable == nil {
 			file, err = writeScript(dir, what, text)
 		}
 	}

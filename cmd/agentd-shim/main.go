@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"fleet.example/fleet/agentd/shim"
-	_ "fleet.example/fleet/core/system/single" // copying output needs only one processor
+	_ "fleet.example/fleet/core/system/maxprocs" // copying output needs only one processor
 )
 
 func main() { os.Exit(shim.Main()) }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/system/single"
+	"fleet.example/fleet/core/system/maxprocs"
 )
 
 // version and artifactSigner are set by the build.
@@ -19,11 +19,11 @@ var (
 )
 
 func main() {
-	widen := time.AfterFunc(20*time.Millisecond, single.Widen)
+	widen := time.AfterFunc(20*time.Millisecond, maxprocs.Widen)
 	std := command.OS()
 	std.Typing = func() { // with more processors, each keystroke would wake a second thread
 		widen.Stop()
-		single.Narrow()
+		maxprocs.Narrow()
 	}
 	os.Exit(cli.Main(os.Args, std, installenv.Build{Version: version, ArtifactSigner: artifactSigner}))
 }

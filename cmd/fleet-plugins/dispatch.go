@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 
 	"fleet.example/fleet/agentd/meeting"
-	"fleet.example/fleet/agentd/probehost"
+	"fleet.example/fleet/agentd/proberunner"
 	"fleet.example/fleet/core/depot/patch"
 	"fleet.example/fleet/core/install/maintain"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/plugins/firstparty"
@@ -31,15 +31,15 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	name := filepath.Base(args[0])
 	if name == probesName {
-		builtIn := probehost.BuiltIn{host.Describe(version).Name: host.Probe{}}
-		return probehost.Main(args, version, builtIn, stdout, stderr)
+		builtIn := proberunner.BuiltIn{host.Describe(version).Name: host.Probe{}}
+		return proberunner.Main(args, version, builtIn, stdout, stderr)
 	}
-	if name == firstparty.Program && len(args) > 1 && args[1] == register.Verb {
-		return register.Main(args[2:], version, stdout, stderr)
+	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.Verb {
+		return osservice.Main(args[2:], version, stdout, stderr)
 	}
-	if name == firstparty.Program && len(args) == 3 && args[1] == register.ImageVerb {
+	if name == firstparty.Program && len(args) == 3 && args[1] == osservice.ImageVerb {
 		if manager := firstparty.ImageManager(args[2]); manager != nil {
-			return register.ImageMain(manager, stderr)
+			return osservice.ImageMain(manager, stderr)
 		}
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {

@@ -6,10 +6,10 @@ import (
 	"os"
 
 	"fleet.example/fleet/core/cli/support/mux/quick"
-	"fleet.example/fleet/core/system/single"
+	"fleet.example/fleet/core/system/maxprocs"
 )
 
 // version is set by the build.
 var version = "dev"
 
-func main() { os.Exit(quick.Main(os.Args, version, single.Widen)) }
+func main() { os.Exit(quick.Main(os.Args, version, maxprocs.Widen)) }

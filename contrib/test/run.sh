@@ -27,7 +27,7 @@ case ${1:-} in
 quick)
   contrib/setup.sh quick
   FLEET_TIER=first exec go run ./contrib/test/testrun -- $flags -short ./core/cli/clitest \
-    $(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|core/ssh|planed/cli|planed/migrate|store/postgres|core/plugin)(/|$)')
+    $(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|core/ssh|planed/cli|planed/storemove|store/postgres|core/plugin)(/|$)')
   ;;
 first)
   contrib/setup.sh test

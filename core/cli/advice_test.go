@@ -11,12 +11,12 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/staleimages"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -30,7 +30,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanMeet: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
 		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
-		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: joinfiles.Names{Images: names, Admissions: names},
+		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: staleimages.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 	f.Overview = wire.Overview{CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
@@ -65,7 +65,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 			ProblemSteps: []remedy.Step{remedy.Remove("if it is not good", "order", "cancel", "dana:v2").Destroying("its orders")}},
 		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []planner.MachineSummary{
 			{Name: "a", Remedy: planner.RemedySync}, {Name: "b", Remedy: planner.RemedyFailed}, {Name: "c", Remedy: planner.RemedyBack},
-			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: planner.RemedyAgain,
+			{ID: troubledID, Name: "box", State: releasestate.Unhealthy, Remedy: planner.RemedyAgain,
 				Back: &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
 	}
 	return f

@@ -30,7 +30,7 @@ import (
 	"fleet.example/fleet/core/cli/trust"
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Main runs a command line of fleet and returns its exit code.
@@ -69,7 +69,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 		Signals:    true,
 		Around:     teamautosave.Around,
 		IsArgument: func(word string) bool { return isLinked(getenv, word) },
-		Config:     func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
+		Config:     func() (map[string]string, error) { return localstate.LoadSettings(localstate.DirsOf(getenv)) },
 	}
 }
 
@@ -123,7 +123,7 @@ func meetingCommands(via reach.Reach) []*command.Command {
 
 // isLinked reports whether a machine of the last login's plane has this name and a link.
 func isLinked(getenv func(string) string, name string) bool {
-	p, err := operator.DirsOf(getenv).OpenPlane("")
+	p, err := localstate.DirsOf(getenv).OpenPlane("")
 	if err != nil {
 		return false
 	}

@@ -28,8 +28,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 const (
@@ -344,12 +344,12 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if name == "team replace-key" { // it asks the plane only if the login key is an administrator's
 		loginKey = keyring.InVariable("", func() ([]byte, error) { return public, nil }).Fingerprint()
 	}
-	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), loginKey, wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), loginKey, wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
-		err = p.Links().Save(t.Context(), operator.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
+		err = p.Links().Save(t.Context(), localstate.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
 	}
 	if err == nil {
-		err = p.Machines().KeepAddress(evilID, operator.Address{Value: hostileAddress})
+		err = p.Machines().KeepAddress(evilID, localstate.Address{Value: hostileAddress})
 	}
 	if err == nil {
 		err = p.Login().KeepKey(t.Context(), clitest.LoginKey)

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // serveHostileSSH runs an SSH server on loopback that accepts every key, and answers every command
@@ -105,9 +105,9 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
-	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
-		err = p.Links().Save(t.Context(), operator.Link{Machine: evilID, Name: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
+		err = p.Links().Save(t.Context(), localstate.Link{Machine: evilID, Name: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
 	}
 	if err != nil {
 		t.Fatal(err)

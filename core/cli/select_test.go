@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestLinkedMachineNeedsNoPlane(t *testing.T) {
@@ -40,11 +40,11 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 func TestExactNameWinsOverPrefix(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	for _, m := range []string{"web-10", "web-11"} {
-		if err := a.State().Links().Save(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1), Name: m, Host: m + ".example"}); err != nil {
+		if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1), Name: m, Host: m + ".example"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := a.State().Links().Save(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
+	if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.State().Links().Remove(t.Context(), clitest.IDWeb); err != nil {

@@ -4,13 +4,13 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/agent"
-	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/helpcodes"
 	"fleet.example/fleet/core/cli/install"
 	"fleet.example/fleet/core/cli/order"
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 var topics = []command.Topic{
@@ -38,8 +38,8 @@ of the command.
 
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
 contains the exit code, and a code that fleet help code explains.`},
-	catalog.CodeTopic(),
-	catalog.SchemaTopic(),
+	helpcodes.CodeTopic(),
+	helpcodes.SchemaTopic(),
 	{Name: "selectors", Summary: "how to name one machine, or select many", Index: selectorFlags, Text: `
 MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines
 match, the command fails and lists them. delete, uninstall and host unlink cannot be undone
@@ -102,7 +102,7 @@ func environmentTopic(app *command.App) command.Topic {
 	variables := func() [][2]string { return app.Variables(otherVariables) }
 	return command.Topic{Name: "environment", Summary: "configuration, variables and files", Index: variables, Text: `
 A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml, and that
-file overrides /etc/fleet/config.toml. These files have the keys ` + strings.Join(operator.SettingKeys(), ", ") + `.
+file overrides /etc/fleet/config.toml. These files have the keys ` + strings.Join(localstate.SettingKeys(), ", ") + `.
 An unknown key is an error. fleet config shows each value and where it comes from.
 
 Login sessions, host key pins and links are in $XDG_STATE_HOME/fleet. Sockets are in

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/install/steps"
 )
 
@@ -65,7 +65,7 @@ func (op *installer) keepOrReplace(ctx context.Context, current steps.Stored) (_
 }
 
 // artifactFor returns the artifact of a recipe. If the machine has it as its version `current`, no key is needed.
-func artifactFor(ctx context.Context, inst *steps.Installation, current string, recipe compose.Recipe) (*artifact.Artifact, error) {
+func artifactFor(ctx context.Context, inst *steps.Installation, current string, recipe addplugins.Recipe) (*artifact.Artifact, error) {
 	art, err := recipe.Pack()
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh/sshlink"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // A host with a cloned disk has the same identity as the original. Installing on the clone must not overwrite
@@ -36,7 +36,7 @@ func (op *installer) refuseClone(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	newID := place.PerHost(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).Digest
+	newID := agentpath.PerHost(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).Digest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || allNew && Running(row) {
 		return fault.New(fault.Refused, "clone_suspected", "%s has the identity of %s (%s), which seems to run on another host too", op.opts.Host, row.Name, row.ID).

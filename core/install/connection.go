@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // leadsTo reports whether the link has this destination.
@@ -47,7 +47,7 @@ func (c *overSSH) Destination() steps.Destination {
 	return steps.Destination{Host: c.host, Args: c.flags.Args(), Sudo: c.sudo}
 }
 
-func (c *overSSH) OpenAgent(ctx context.Context, dirs place.Dirs) (steps.Agent, error) {
+func (c *overSSH) OpenAgent(ctx context.Context, dirs agentpath.Dirs) (steps.Agent, error) {
 	return c.env.Open(ctx, c.Conn, dirs)
 }
 
@@ -91,12 +91,12 @@ func (c *ownedSSH) passSudo(ctx context.Context) error {
 	return err
 }
 
-// markSudo tells the agent that people come through sudo. See place.SudoFile.
+// markSudo tells the agent that people come through sudo. See agentpath.SudoFile.
 func markSudo(ctx context.Context, inst *steps.Installation) error {
 	if !inst.Conn.Destination().Sudo {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, place.SudoFile), []byte("\n"), 0o600, false)
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.SudoFile), []byte("\n"), 0o600, false)
 	return err
 }
 

@@ -4,14 +4,14 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // Plane is the part of the plane's API that an install needs.
@@ -48,7 +48,7 @@ type Env struct {
 	// SudoWithPassword calls BecomeRoot with the person's password.
 	SudoWithPassword func(ctx context.Context, c *ssh.Conn) error
 
-	Artifacts *compose.Composer
+	Artifacts *addplugins.Composer
 	// Losses has the plugins that Update removes, or may downgrade.
 	Losses artifact.Losses
 
@@ -103,4 +103,4 @@ type Options struct {
 }
 
 // OpenAgent connects to agentd over an SSH connection.
-type OpenAgent func(ctx context.Context, c *ssh.Conn, d place.Dirs) (steps.Agent, error)
+type OpenAgent func(ctx context.Context, c *ssh.Conn, d agentpath.Dirs) (steps.Agent, error)

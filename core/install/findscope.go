@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // An account can have two installations on one host, one in each scope. Each is a separate machine, so an
@@ -38,7 +38,7 @@ true`
 // findScope returns the scope in which the linked machine is installed, or "" if the account has no installation.
 // If l.Machine is empty, the account must have at most one installation. A non-empty `scope` argument
 // restricts the search to that scope.
-func findScope(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l sshlink.Link, scope string) (string, error) {
+func findScope(ctx context.Context, c *ssh.Conn, places map[string]agentpath.Dirs, l sshlink.Link, scope string) (string, error) {
 	all, err := listInstalled(ctx, c, places)
 	if err != nil {
 		return "", err
@@ -46,8 +46,8 @@ func findScope(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l
 	return choose(slices.DeleteFunc(all, func(in installed) bool { return scope != "" && in.scope != scope }), l)
 }
 
-func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs) ([]installed, error) {
-	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{places[place.System].Data, places[place.User].Data}, Body: locateScript})
+func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]agentpath.Dirs) ([]installed, error) {
+	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{places[agentpath.System].Data, places[agentpath.User].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 

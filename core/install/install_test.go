@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // toAgent is a connection that reaches only an agent.
@@ -18,7 +18,7 @@ type toAgent struct {
 	agent steps.Agent
 }
 
-func (c toAgent) OpenAgent(context.Context, place.Dirs) (steps.Agent, error) { return c.agent, nil }
+func (c toAgent) OpenAgent(context.Context, agentpath.Dirs) (steps.Agent, error) { return c.agent, nil }
 
 // busy is an agent with sessions or workspaces.
 type busy struct {
@@ -37,7 +37,7 @@ func (busy) Sessions(context.Context) (*wire.Sessions, error) {
 // running version while sessions or workspaces are in use.
 func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
-		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), place.User, place.Dirs{})
+		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.User, agentpath.Dirs{})
 		inst.Found.Current = "old"
 		op := &installer{
 			progress: &steps.Progress{Doc: &wire.Install{Artifact: &wire.InstallArtifact{}}},

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // The free space and inodes that an install needs. They cover the archive, two unpacked copies and a safety
@@ -38,7 +38,7 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	if !f.Tools["sha256sum"] && !f.Tools["shasum"] && !f.Tools["openssl"] {
 		return refuse("missing_tool", "install coreutils or openssl on the machine", "the machine has neither sha256sum, shasum nor openssl")
 	}
-	if scope == place.System {
+	if scope == agentpath.System {
 		if f.UID != 0 && !f.Sudo {
 			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password; --sudo installs root's agent, and can ask for a password", "--scope system requires root, but %s is not root on the machine", f.User)
 		}
@@ -124,7 +124,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*steps.Installation, error) {
 	scope := op.opts.Scope
 	if op.conn.ThroughSudo() {
-		scope = place.System
+		scope = agentpath.System
 	}
 	if scope == "" {
 		existing, err := choose(preferAdmitted(all), sshlink.Link{})
@@ -136,7 +136,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 	if err := steps.AskSudo(ctx, op.conn, host.facts, scope); err != nil {
 		return nil, err
 	}
-	if scope == place.System {
+	if scope == agentpath.System {
 		if err := measureSystemDisk(ctx, op.conn.Conn, host.facts); err != nil {
 			return nil, err
 		}

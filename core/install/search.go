@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // search finds an account's installations on a host that is reached over SSH.
@@ -61,7 +61,7 @@ const codeNotInstalled = "not_installed"
 // existing returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
 func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Installation, error) {
 	if s.conn.current().ThroughSudo() {
-		onlyScope = place.System
+		onlyScope = agentpath.System
 	}
 	scope, err := findScope(ctx, s.conn.current(), s.places.Dirs, s.link, onlyScope)
 	if err != nil {
@@ -84,7 +84,7 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 // orphan looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
 // locked, because the lock file would be in that directory.
 func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installation, error) {
-	for _, scope := range []string{place.User, place.System} {
+	for _, scope := range []string{agentpath.User, agentpath.System} {
 		if cmp.Or(onlyScope, s.link.Scope, scope) != scope {
 			continue
 		}
@@ -103,14 +103,14 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 
 // placesOf finds the account's installation directories without changing anything on the host. It recognizes
 // an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
-// place.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
+// agentpath.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
 func placesOf(ctx context.Context, c *ssh.Conn, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
-	s := steps.Sites{Dirs: map[string]place.Dirs{}}
+	s := steps.Sites{Dirs: map[string]agentpath.Dirs{}}
 	host := steps.HostOf(f)
-	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
+	facts := agentpath.Facts{Scope: agentpath.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
 		DataHome: f.DataHome, MachineID: f.MachineID, RunUser: f.RunUser}
-	computed, err := place.Resolve(facts)
+	computed, err := agentpath.Resolve(facts)
 	if err != nil {
 		return s, err
 	}
@@ -128,8 +128,8 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *hostshell.Facts, wanted strin
 		s.Others = all
 	}
 	s.Rival = all.Rival(host, facts.Data)
-	for _, facts.Scope = range []string{place.User, place.System} {
-		if s.Dirs[facts.Scope], err = place.Resolve(facts); err != nil {
+	for _, facts.Scope = range []string{agentpath.User, agentpath.System} {
+		if s.Dirs[facts.Scope], err = agentpath.Resolve(facts); err != nil {
 			return s, err
 		}
 	}

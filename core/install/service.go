@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -22,7 +22,7 @@ import (
 // an agent that is stopped or slow to start stays registered.
 func (op *installer) service(ctx context.Context) (bool, string, error) {
 	skipped, detail, err := op.registerAndStart(ctx)
-	flushErr := register.Flush(ctx, op.inst.Remote)
+	flushErr := osservice.Flush(ctx, op.inst.Remote)
 	return skipped, detail, cmp.Or(err, flushErr)
 }
 
@@ -33,7 +33,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
-	renamed := s.Spec.Name != register.RecordedName(inst.Dirs.Data, inst.Record)
+	renamed := s.Spec.Name != osservice.RecordedName(inst.Dirs.Data, inst.Record)
 	reg, err := s.Register(ctx)
 	if err != nil {
 		return false, "", err
@@ -91,7 +91,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 
 // startTrial makes the running agent try the new version. If work has just started on the machine, the former
 // version keeps running, and the note says why.
-func (op *installer) startTrial(ctx context.Context, s *register.Service, renamed bool) (note string, err error) {
+func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renamed bool) (note string, err error) {
 	inst := op.inst
 	// SettleName stops the agent when it renames the service. Restart the agent, because only a running
 	// agent can give the new version its trial run.
@@ -139,7 +139,7 @@ func (op *installer) linkStopped(ctx context.Context) error {
 
 // setMeetings stores --meetings on the machine. The agent looks at the file whenever it matters.
 func (op *installer) setMeetings(ctx context.Context) (err error) {
-	file := path.Join(op.inst.Dirs.Data, place.NoMeetingsFile)
+	file := path.Join(op.inst.Dirs.Data, agentpath.NoMeetingsFile)
 	switch op.opts.Meetings {
 	case "off":
 		_, err = op.inst.Remote.WriteFile(ctx, file, []byte("off\n"), 0o600, false)
@@ -155,7 +155,7 @@ func (op *installer) listen(ctx context.Context) (changed bool, err error) {
 	if op.opts.Listen == "" {
 		return false, nil
 	}
-	file := path.Join(op.inst.Dirs.Data, place.ListenFile)
+	file := path.Join(op.inst.Dirs.Data, agentpath.ListenFile)
 	if op.opts.Listen != "off" {
 		if changed, err = op.inst.Remote.WriteFile(ctx, file, []byte(op.opts.Listen+"\n"), 0o600, false); err != nil {
 			return false, fmt.Errorf("cannot write the agent's listen address: %w", err)

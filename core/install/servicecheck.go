@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -36,12 +36,12 @@ done`
 
 // checkServiceFiles returns an error if the account cannot write the user-scope service files. It changes
 // nothing, so it can run before the host key is confirmed (R2).
-func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m register.Manager, dirs place.Dirs) error {
+func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err
 	}
-	rendered, err := m.Render(ctx, facts, register.Spec(dirs, place.User, facts.User))
+	rendered, err := m.Render(ctx, facts, osservice.Spec(dirs, agentpath.User, facts.User))
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	case !strings.Contains(login, ":unconfined_t"):
 		return wire.StepWarn, "SELinux confines the account as " + login + ", which might block the agent's programs and socket",
 			"use an unconfined account, or install anyway and then allow the operations that SELinux denied; to list them, run: sudo ausearch -m avc -ts recent"
-	case scope == place.System && !strings.Contains(env, ":bin_t"):
+	case scope == agentpath.System && !strings.Contains(env, ":bin_t"):
 		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the SELinux type bin_t but has the context " + env, "sudo restorecon /usr/bin/env"
 	}
 	return wire.StepOK, "enforcing, and the account is unconfined; fleet has not been tested with SELinux", ""

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -35,7 +35,7 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 	if op.env.PersonKey == "" {
 		return "", nil
 	}
-	have, err := op.readSigners(ctx, place.SignersFile)
+	have, err := op.readSigners(ctx, agentpath.SignersFile)
 	if err != nil {
 		return "", err
 	}
@@ -49,7 +49,7 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 	if !admits {
 		return op.addFirstSigner(ctx, keys)
 	}
-	narrowed := op.listSigners(ctx, place.OrderSignersFile, place.LimitedSignersFile)
+	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if len(narrowed) > 0 {
 		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.Names(narrowed), "; ")
 	}
@@ -84,23 +84,23 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 
 // hasRecorded reports whether the machine has accepted the list.
 func (op *installer) hasRecorded(ctx context.Context, list signerfile.TeamList) bool {
-	text, _ := op.readSigners(ctx, place.TeamListFile) // a file that cannot be read has no record
+	text, _ := op.readSigners(ctx, agentpath.TeamListFile) // a file that cannot be read has no record
 	var records map[string]signerfile.TeamRecord
 	return json.Unmarshal(text, &records) == nil && records[list.Team].Number == list.Number
 }
 
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.
 func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
-	narrowed := op.listSigners(ctx, place.OrderSignersFile, place.LimitedSignersFile)
+	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.Key == op.env.PersonKey }) {
 		return "your key keeps its narrowed rights; fleet signers add gives it all rights", nil
 	}
-	return "", op.writeSignerFile(ctx, place.SignersFile, own)
+	return "", op.writeSignerFile(ctx, agentpath.SignersFile, own)
 }
 
 // replaceSigners makes the keys the machine's only signers.
 func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (note string, err error) {
-	have := op.listSigners(ctx, place.SignersFile, place.OrderSignersFile, place.LimitedSignersFile)
+	have := op.listSigners(ctx, agentpath.SignersFile, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	dropped := slices.DeleteFunc(have, func(s wire.Signer) bool {
 		_, stays := signerfile.Find(keys, s.Fingerprint)
 		return stays
@@ -142,7 +142,7 @@ func (op *installer) listSigners(ctx context.Context, names ...string) (all []wi
 		text, _ := op.readSigners(ctx, name)
 		keys, _, _ := signerfile.Parse(text)
 		for _, s := range keys {
-			s.OrdersOnly = s.OrdersOnly || name != place.SignersFile
+			s.OrdersOnly = s.OrdersOnly || name != agentpath.SignersFile
 			all = append(all, s)
 		}
 	}
@@ -151,13 +151,13 @@ func (op *installer) listSigners(ctx context.Context, names ...string) (all []wi
 
 // writeSigners replaces the three lists.
 func (op *installer) writeSigners(ctx context.Context, full, ordersOnly, limited []byte) error {
-	if err := op.writeSignerFile(ctx, place.LimitedSignersFile, limited); err != nil {
+	if err := op.writeSignerFile(ctx, agentpath.LimitedSignersFile, limited); err != nil {
 		return err
 	}
-	if err := op.writeSignerFile(ctx, place.OrderSignersFile, ordersOnly); err != nil {
+	if err := op.writeSignerFile(ctx, agentpath.OrderSignersFile, ordersOnly); err != nil {
 		return err
 	}
-	return op.writeSignerFile(ctx, place.SignersFile, full)
+	return op.writeSignerFile(ctx, agentpath.SignersFile, full)
 }
 
 func (op *installer) writeSignerFile(ctx context.Context, name string, text []byte) error {

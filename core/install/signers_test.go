@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/place"
 )
 
 // machineOnLoopback returns an install whose target machine is this computer. It connects
@@ -51,7 +51,7 @@ func machineOnLoopback(t *testing.T) *installer {
 		t.Fatal(err)
 	}
 	env := &Env{}
-	inst := env.NewInstallation(env.borrowSSH(conn, "box"), facts, place.User, place.Dirs{Data: t.TempDir()})
+	inst := env.NewInstallation(env.borrowSSH(conn, "box"), facts, agentpath.User, agentpath.Dirs{Data: t.TempDir()})
 	return &installer{env: env, inst: inst}
 }
 
@@ -69,9 +69,9 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 	own, _ := authorized(t, 'a')
 	other, fingerprint := authorized(t, 'b')
 	op.env.PersonKey = own
-	file := filepath.Join(op.inst.Dirs.Data, place.SignersFile)
+	file := filepath.Join(op.inst.Dirs.Data, agentpath.SignersFile)
 	long := strings.Repeat(other+"\n", 1000) // 80 KB
-	ordersOnly := filepath.Join(op.inst.Dirs.Data, place.OrderSignersFile)
+	ordersOnly := filepath.Join(op.inst.Dirs.Data, agentpath.OrderSignersFile)
 	for _, x := range []struct {
 		name, have string
 		admits     bool
@@ -117,7 +117,7 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 	job, _ := authorized(t, 'b')
 	old, fingerprint := authorized(t, 'c')
 	data := op.inst.Dirs.Data
-	err := os.WriteFile(filepath.Join(data, place.OrderSignersFile), []byte(old), 0o600)
+	err := os.WriteFile(filepath.Join(data, agentpath.OrderSignersFile), []byte(old), 0o600)
 	if err == nil {
 		op.opts.StatementSigners, _, err = signerfile.Read([]byte(own + "\n" + `command="id" ` + job))
 	}
@@ -128,8 +128,8 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 	if err != nil || !strings.Contains(note, fingerprint+" (orders-only)") {
 		t.Errorf("note %q, %v", note, err)
 	}
-	full, _ := os.ReadFile(filepath.Join(data, place.SignersFile))
-	limited, _ := os.ReadFile(filepath.Join(data, place.LimitedSignersFile))
+	full, _ := os.ReadFile(filepath.Join(data, agentpath.SignersFile))
+	limited, _ := os.ReadFile(filepath.Join(data, agentpath.LimitedSignersFile))
 	if string(full) != own+"\n" || !strings.Contains(string(limited), `command="id" `+job) {
 		t.Errorf("full signers %q, limited signers %q", full, limited)
 	}
@@ -141,7 +141,7 @@ func TestRemovalUnderOlderAgentReachesLimitedKeys(t *testing.T) { // R37
 	other, _ := authorized(t, 'b')
 	keys, _, err := signerfile.Read([]byte(`command="id" ` + job + "\n" + `command="id" ` + other))
 	const olderAgent = "#!/bin/sh\ncase $* in *--number*) exit 2; esac\nexit 5\n"
-	file := filepath.Join(data, place.LimitedSignersFile)
+	file := filepath.Join(data, agentpath.LimitedSignersFile)
 	err = errors.Join(err,
 		os.WriteFile(file, signerfile.Format(keys), 0o600),
 		os.Mkdir(filepath.Join(data, "current"), 0o700),

@@ -2,7 +2,7 @@ package install
 
 import (
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // These scripts run on whatever agent a machine has when they arrive, which a rollback may have changed
@@ -24,7 +24,7 @@ if [ $code = 2 ]; then
 elif [ -n "$said" ]; then
   printf '%s\n' "$said" >&2
 fi
-file=$data/` + place.LimitedSignersFile + `
+file=$data/` + agentpath.LimitedSignersFile + `
 for key; do
   grep -qsF "` + signerfile.Marker + `$key " "$file" || continue
   (umask 077; grep -vF "` + signerfile.Marker + `$key " "$file" >"$file.$$"; [ $? -le 1 ]) && mv "$file.$$" "$file" && continue

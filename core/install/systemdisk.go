@@ -5,17 +5,17 @@ import (
 	"path"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
 // measureSystemDisk replaces the disk details in f, which describe the home directory, with those of the
 // system-scope data directory.
 func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
-	dirs, err := place.Resolve(place.Facts{Scope: place.System, Account: f.User})
+	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: f.User})
 	if err != nil {
 		return err
 	}
@@ -49,12 +49,12 @@ func checkSystemDisk(f *hostshell.Facts) error {
 
 // checkSystemFiles returns an error if root cannot write the system-scope service files. It changes nothing,
 // so it may run before the host key is confirmed (R2).
-func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m register.Manager, dirs place.Dirs) error {
+func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err
 	}
-	rendered, err := m.Render(ctx, facts, register.Spec(dirs, place.System, facts.User))
+	rendered, err := m.Render(ctx, facts, osservice.Spec(dirs, agentpath.System, facts.User))
 	if err != nil {
 		return err
 	}

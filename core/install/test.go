@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -160,12 +160,12 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
 	begin := time.Now()
 	asks := []hostshell.Ask{hostshell.AskGit}
-	if scope == place.System {
+	if scope == agentpath.System {
 		asks = append(asks, hostshell.AskSudo)
 	}
 	f, err := conn.Facts(ctx, asks...)
-	if err == nil && (scope == place.System || scope == "" && f.UID == 0) {
-		scope = place.System
+	if err == nil && (scope == agentpath.System || scope == "" && f.UID == 0) {
+		scope = agentpath.System
 		err = measureSystemDisk(ctx, conn, f)
 	}
 	if err != nil {
@@ -206,7 +206,7 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 	}
 }
 
-func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, facts *hostshell.Facts, dirs place.Dirs) {
+func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, facts *hostshell.Facts, dirs agentpath.Dirs) {
 	best, scope := 0, string(h.Scope)
 	var unwritable error // the result of checkServiceFiles for the best service manager
 	managers := t.Managers(facts.GOOS, facts.GOARCH)
@@ -225,9 +225,9 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 		case err != nil:
 			t.add("service-"+name, wire.StepWarn, begin, err.Error(), "")
 			why = append(why, name+": "+err.Error())
-		case register.Unusable(d, scope) != "":
-			t.add("service-"+name, wire.StepSkipped, begin, register.Unusable(d, scope), "")
-			why = append(why, name+": "+register.Unusable(d, scope))
+		case osservice.Unusable(d, scope) != "":
+			t.add("service-"+name, wire.StepSkipped, begin, osservice.Unusable(d, scope), "")
+			why = append(why, name+": "+osservice.Unusable(d, scope))
 		default:
 			if d.Score > best {
 				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs)
@@ -236,22 +236,22 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 				}
 			}
 			t.add("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
-			if d.Linger && scope == place.User {
+			if d.Linger && scope == agentpath.User {
 				t.linger(ctx, m, h)
 			}
 		}
 		t.CloseManager(m)
 	}
 	if best == 0 {
-		t.failed("service", begin, register.NoManager(scope, why, steps.UseUserScope))
+		t.failed("service", begin, osservice.NoManager(scope, why, steps.UseUserScope))
 	} else if unwritable != nil {
 		t.failed("service", begin, unwritable)
 	}
 }
 
-func (t *tester) linger(ctx context.Context, m register.Manager, h *hostshell.Remote) {
+func (t *tester) linger(ctx context.Context, m osservice.Manager, h *hostshell.Remote) {
 	begin := time.Now()
-	l, err := m.Linger(ctx, h.For(m.Description()), register.Spec(place.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
+	l, err := m.Linger(ctx, h.For(m.Description()), osservice.Spec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:

@@ -17,11 +17,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -102,7 +102,7 @@ func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope str
 
 // FitScope runs the step "scope". If the person has chosen no scope, and the plugin offers the account only system
 // scope, the test uses that. Call Host again afterwards.
-func (t *Tryout) FitScope(ctx context.Context, m register.Manager) error {
+func (t *Tryout) FitScope(ctx context.Context, m osservice.Manager) error {
 	offers := func(ctx context.Context, scope sdk.Scope) bool {
 		h := t.inst.Remote.For(m.Description())
 		h.Phase = sdk.PhaseExamine
@@ -110,30 +110,30 @@ func (t *Tryout) FitScope(ctx context.Context, m register.Manager) error {
 		return err == nil && slices.Contains(found.Scopes, scope)
 	}
 	return t.progress.Step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
-		if t.inst.Scope == place.System || offers(ctx, sdk.ScopeUser) {
+		if t.inst.Scope == agentpath.System || offers(ctx, sdk.ScopeUser) {
 			return false, t.inst.Scope, nil
 		}
 		// Until sudo was tried, the plugin is told that the account has no privilege.
-		if err := steps.AskSudo(ctx, t.conn, t.inst.Facts, place.System); err != nil {
+		if err := steps.AskSudo(ctx, t.conn, t.inst.Facts, agentpath.System); err != nil {
 			return false, "", err
 		}
 		if t.scopeGiven || !offers(ctx, sdk.ScopeSystem) {
 			return false, t.inst.Scope, nil
 		}
-		return false, place.System, t.useScope(ctx, t.inst.Facts, place.System)
+		return false, agentpath.System, t.useScope(ctx, t.inst.Facts, agentpath.System)
 	})
 }
 
 // places returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
-func (t *Tryout) places(f *hostshell.Facts, scope string) place.Dirs {
-	if scope == place.System && f.GOOS == "darwin" { // a Mac has no /run
-		return place.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
+func (t *Tryout) places(f *hostshell.Facts, scope string) agentpath.Dirs {
+	if scope == agentpath.System && f.GOOS == "darwin" { // a Mac has no /run
+		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
 	}
-	if scope == place.System {
-		return place.Dirs{Data: "/var/lib/" + t.name, Runtime: "/run/" + t.name}
+	if scope == agentpath.System {
+		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/run/" + t.name}
 	}
-	d := place.Dirs{Data: path.Join(f.Home, "."+t.name), Runtime: "/tmp/" + t.name}
+	d := agentpath.Dirs{Data: path.Join(f.Home, "."+t.name), Runtime: "/tmp/" + t.name}
 	if f.RunUser {
 		d.Runtime = "/run/user/" + strconv.Itoa(f.UID) + "/" + t.name
 	}
@@ -153,7 +153,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	if err := inst.MakeDataDir(ctx); err != nil {
 		return sdk.Spec{}, err
 	}
-	if inst.Scope == place.User {
+	if inst.Scope == agentpath.User {
 		if _, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{inst.Dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
 			return sdk.Spec{}, err
 		}
@@ -171,9 +171,9 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	if err != nil {
 		return sdk.Spec{}, err
 	}
-	t.spec = register.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
+	t.spec = osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
 	t.spec.Name = t.name
-	return t.spec, register.MakeLogDir(ctx, inst.Remote, t.spec)
+	return t.spec, osservice.MakeLogDir(ctx, inst.Remote, t.spec)
 }
 
 // Write installs the plugin's service files on the machine, and records them so that Clean can remove them.
@@ -231,7 +231,7 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
 	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.dirs...)
-	out, err := t.inst.Remote.RunOK(ctx, t.inst.Scope == place.System, hostshell.Script{
+	out, err := t.inst.Remote.RunOK(ctx, t.inst.Scope == agentpath.System, hostshell.Script{
 		Input: []byte(strings.Join(lines, "\n") + "\n"),
 		Body: rmtree.Shell + `
 read -r name

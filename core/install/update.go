@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshlink"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
@@ -94,7 +94,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 		return doc, ErrNothing
 	case m.inst.Found.Skipped == steps.Unreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read a version from %s, the file that says which version automatic updates must skip",
-			path.Join(m.inst.Dirs.Data, place.SkippedVersionFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
+			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
 	}
 	if err := refuseSkipped(ctx, m.inst, l.Machine, art); err != nil {
 		return doc, err

@@ -15,7 +15,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin/lock"
-	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/clipath"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -86,7 +86,7 @@ func ForPerson(e Environment) *Catalog {
 		c.InstallDir = filepath.Join(data, "fleet", "plugins")
 		c.Dirs = append(c.Dirs, Dir{Path: c.InstallDir, Source: source})
 	}
-	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: workstation.SystemRoot + SystemDir, Source: "system", Own: true})
+	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: clipath.SystemRoot + SystemDir, Source: "system", Own: true})
 	return c
 }
 

@@ -15,9 +15,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/system/clipath"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
-	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -324,7 +324,7 @@ func (c *Catalog) Remove(what string) error {
 		return ambiguous(what, len(files), files[0])
 	}
 	if len(files) == 0 || c.InstallDir == "" {
-		if f, err := c.Lookup(what); err == nil && !f.Own && filepath.Dir(f.Path) == workstation.SystemRoot+SystemDir {
+		if f, err := c.Lookup(what); err == nil && !f.Own && filepath.Dir(f.Path) == clipath.SystemRoot+SystemDir {
 			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
 		}
 		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // AgentSocket opens streams to agentd's sockets over one SSH connection. Its methods can be called
@@ -31,7 +31,7 @@ type AgentSocket struct {
 	Person string
 
 	conn    *Conn
-	dirs    place.Dirs
+	dirs    agentpath.Dirs
 	machine string
 	notef   func(string, ...any)
 
@@ -41,10 +41,10 @@ type AgentSocket struct {
 
 // NewAgentSocket returns an AgentSocket for the installation that d describes. "machine" is the name to use
 // in error hints, and can be empty.
-func NewAgentSocket(c *Conn, d place.Dirs, machine string, notef func(string, ...any)) *AgentSocket {
+func NewAgentSocket(c *Conn, d agentpath.Dirs, machine string, notef func(string, ...any)) *AgentSocket {
 	// Always use the bridge program for sockets in /tmp, where another account could create the directory
 	// while agentd is down. Unlike the SSH server, the bridge verifies who is listening on the socket.
-	return &AgentSocket{conn: c, dirs: d, machine: machine, notef: notef, bridge: strings.HasPrefix(d.Runtime, place.SharedRuntime)}
+	return &AgentSocket{conn: c, dirs: d, machine: machine, notef: notef, bridge: strings.HasPrefix(d.Runtime, agentpath.SharedRuntime)}
 }
 
 // agentDialTimeout is the time limit for opening one stream.
@@ -52,16 +52,16 @@ const agentDialTimeout = 20 * time.Second
 
 // Dial opens a stream to the agent's API socket.
 func (a *AgentSocket) Dial(ctx context.Context) (net.Conn, error) {
-	return a.dial(ctx, place.AgentSocket)
+	return a.dial(ctx, agentpath.AgentSocket)
 }
 
 // DialChannel is like Dial, but tries only a direct SSH channel. If the server refuses the channel,
 // DialChannel neither diagnoses the cause nor falls back to the bridge program.
 func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
 	if a.conn.ThroughSudo() {
-		return a.conn.DialUnix(ctx, place.AgentSocket)
+		return a.conn.DialUnix(ctx, agentpath.AgentSocket)
 	}
-	return a.conn.DialUnix(ctx, path.Join(a.dirs.Runtime, place.AgentSocket))
+	return a.conn.DialUnix(ctx, path.Join(a.dirs.Runtime, agentpath.AgentSocket))
 }
 
 func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error) {
@@ -131,10 +131,10 @@ case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; 
 // as one digit before the stream begins. The check and the bridge run in one script, because a separate check
 // would cost a round trip for each stream.
 func (a *AgentSocket) dialBridge(ctx context.Context, socket string) (net.Conn, error) {
-	s := hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime}, Body: socketScript + `s=$?
+	s := hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntime}, Body: socketScript + `s=$?
 printf %s "$s"
 [ "$s" = 0 ] && exec "$1/current/agentd" bridge --data "$1"`}
-	if socket == place.MintSocket {
+	if socket == agentpath.MintSocket {
 		s.Body += " --mint"
 	}
 	conn, err := a.conn.Stream(ctx, s)
@@ -169,7 +169,7 @@ func (a *AgentSocket) Bridged() bool {
 // checkSocket is called after the server has refused a channel to the socket. It returns nil if the
 // socket exists, and otherwise an error that says what is wrong.
 func (a *AgentSocket) checkSocket(ctx context.Context, socket string) error {
-	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime, "refused"}, Body: socketScript})
+	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntime, "refused"}, Body: socketScript})
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ const maxMint = 64 << 10
 func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()
-	conn, err := a.dial(ctx, place.MintSocket)
+	conn, err := a.dial(ctx, agentpath.MintSocket)
 	if err != nil {
 		return err
 	}

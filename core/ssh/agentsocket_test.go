@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // Another account could listen on a socket in /tmp. fleet must reach such a socket through the bridge program on the
 // machine, because only that program checks who is listening.
 func TestSocketInSharedDirectoryNeedsBridge(t *testing.T) {
 	for home, want := range map[string]bool{"/home/ops": false, "/home/" + strings.Repeat("a", 80): true} {
-		d, err := place.Resolve(place.Facts{Scope: place.User, Account: "ops", UID: 1000, Home: home})
+		d, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.User, Account: "ops", UID: 1000, Home: home})
 		if err != nil {
 			t.Fatal(err)
 		}

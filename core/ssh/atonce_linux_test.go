@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 func TestLoginTravelsInCommandLineUnlessPathNeedsQuotes(t *testing.T) { // R32
@@ -22,7 +22,7 @@ func TestLoginTravelsInCommandLineUnlessPathNeedsQuotes(t *testing.T) { // R32
 			t.Fatal(err)
 		}
 		c := operator(t, s).confirmed(t)
-		token, err := fleetssh.NewAgentSocket(c, place.Dirs{Data: data, Runtime: data}, "", t.Logf).LoginToken(t.Context())
+		token, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: data}, "", t.Logf).LoginToken(t.Context())
 		if err != nil || token.Reveal() != want {
 			t.Errorf("%s: got %q and %v, want %s", name, token.Reveal(), err, want)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // The server has MaxSessions 1. Dial can therefore succeed only if it uses a single SSH session both to check the
@@ -19,12 +19,12 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	o := operator(t, server(t, "MaxSessions 1"))
 	var said []string
 	o.params.Notef = func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) }
-	runtime, err := os.MkdirTemp("/tmp", filepath.Base(place.SharedRuntime))
+	runtime, err := os.MkdirTemp("/tmp", filepath.Base(agentpath.SharedRuntime))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(runtime)
-	dirs := place.Dirs{Data: t.TempDir(), Runtime: runtime}
+	dirs := agentpath.Dirs{Data: t.TempDir(), Runtime: runtime}
 	agentd := filepath.Join(dirs.Data, "current", "agentd")
 	if err := os.Mkdir(filepath.Dir(agentd), 0o700); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	if err := os.WriteFile(agentd, []byte("#!/bin/sh\nexec cat\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("unix", filepath.Join(runtime, place.AgentSocket))
+	l, err := net.Listen("unix", filepath.Join(runtime, agentpath.AgentSocket))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	conn.Close()
 
 	l.Close()
-	latch := filepath.Join(dirs.Data, place.LatchFile)
+	latch := filepath.Join(dirs.Data, agentpath.LatchFile)
 	for _, x := range []struct {
 		change func() error
 		code   string

@@ -17,7 +17,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/protocol/wire/privacy"
+	"fleet.example/fleet/core/protocol/wire/macprivacy"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
@@ -227,7 +227,7 @@ func unreachable(c *sshconfig.Config, err error) error {
 		err = fmt.Errorf("%w (over the transport %s)", err, c.Transport.Name)
 	}
 	f := fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %w", c, err)
-	f.Hint = privacy.NetworkHint(runtime.GOOS, err)
+	f.Hint = macprivacy.NetworkHint(runtime.GOOS, err)
 	return f
 }
 

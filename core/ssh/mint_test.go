@@ -11,13 +11,13 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // serveMint answers one client on mint.sock after it has read all requests.
 func serveMint(t *testing.T, dir string, requests int, answer string) <-chan error {
 	t.Helper()
-	l, err := net.Listen("unix", filepath.Join(dir, place.MintSocket))
+	l, err := net.Listen("unix", filepath.Join(dir, agentpath.MintSocket))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestTokenAndIdentityTakeOneRoundTrip(t *testing.T) { // R5
 	c := operator(t, server(t, "")).confirmed(t)
 	dir := t.TempDir()
 	served := serveMint(t, dir, 2, "HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"machine\":\"m_1\"}HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}")
-	tok, id, err := fleetssh.NewAgentSocket(c, place.Dirs{Runtime: dir}, "", t.Logf).MintAndIdentify(t.Context())
+	tok, id, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintAndIdentify(t.Context())
 	if err := errors.Join(err, <-served); err != nil || tok.Reveal() != "t" || id.Machine != "m_1" {
 		t.Errorf("%+v, %v", id, err)
 	}
@@ -68,7 +68,7 @@ func TestRefusedTokenIsAnError(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		serveMint(t, dir, 1, answer)
-		_, err := fleetssh.NewAgentSocket(c, place.Dirs{Runtime: dir}, "", t.Logf).Mint(t.Context(), "")
+		_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).Mint(t.Context(), "")
 		if f := fault.Of(err); f == nil || f.Code != code {
 			t.Errorf("%q: %v, want %s", answer, err, code)
 		}

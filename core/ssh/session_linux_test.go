@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // The error names the program that runs instead of a shell, and its output.
@@ -264,14 +264,14 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 // check who serves the socket in /tmp.
 func TestForeignSocketDirectoryIsRefused(t *testing.T) {
 	own, data := t.TempDir(), t.TempDir()
-	link := fmt.Sprintf("%stest-%d", place.SharedRuntime, os.Getpid()) // another account can create such a link
+	link := fmt.Sprintf("%stest-%d", agentpath.SharedRuntime, os.Getpid()) // another account can create such a link
 	if err := os.Symlink(own, link); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.Remove(link) })
-	listen(t, link+"/"+place.AgentSocket)
+	listen(t, link+"/"+agentpath.AgentSocket)
 	c := operator(t, server(t, "")).confirmed(t)
-	_, err := fleetssh.NewAgentSocket(c, place.Dirs{Data: data, Runtime: link}, "m", nil).Dial(t.Context())
+	_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: link}, "m", nil).Dial(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != "foreign_socket" {
 		t.Error(err)
 	}

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // A connection reaches root's agent through one sudo, in one SSH session, in two stages:
@@ -87,7 +87,7 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 	sh := newShell(session, gone)
 	defer context.AfterFunc(ctx, sh.close)()
 	checked := mark()
-	check := inCommandLine(hostshell.Script{Args: []string{place.RootData}, Body: writableScript}, checked)
+	check := inCommandLine(hostshell.Script{Args: []string{agentpath.RootData}, Body: writableScript}, checked)
 	if err = c.startSudo(ctx, sh, password, check); err == nil {
 		err = c.checkRootData(ctx, sh, checked)
 	}
@@ -204,14 +204,14 @@ echo "$found"`
 
 // StartGateway begins the second stage, unless it has begun or the connection does not use sudo. A secret must not be sent
 // before, because sudo may log its input.
-func (c *Conn) StartGateway(ctx context.Context, dirs place.Dirs) error {
+func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 	c.root.mu.Lock()
 	defer c.root.mu.Unlock()
 	switch {
 	case !c.ThroughSudo():
 		return nil
-	case dirs.Data != place.RootData:
-		return fault.New(fault.Refused, "data_unusable", "through sudo, fleet reaches only the agent in %s, and not one in %q", place.RootData, dirs.Data)
+	case dirs.Data != agentpath.RootData:
+		return fault.New(fault.Refused, "data_unusable", "through sudo, fleet reaches only the agent in %s, and not one in %q", agentpath.RootData, dirs.Data)
 	case c.root.gateway.Load() != nil:
 		return nil
 	}
@@ -239,7 +239,7 @@ func (c *Conn) StartGateway(ctx context.Context, dirs place.Dirs) error {
 }
 
 // askForGateway returns the first line of gatewayScript. Unless that is wire.GatewayReady, the shell is idle again.
-func askForGateway(sh *shell, dirs place.Dirs) (string, error) {
+func askForGateway(sh *shell, dirs agentpath.Dirs) (string, error) {
 	end, err := sh.send(gatewayScript, []string{dirs.Data, dirs.Runtime})
 	if err != nil {
 		return "", err

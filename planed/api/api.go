@@ -21,14 +21,14 @@ import (
 	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/expiry"
-	"fleet.example/fleet/planed/gate"
-	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/expirywarn"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -53,16 +53,16 @@ type Config struct {
 	// PagesURL is the URL at which browsers reach the pages. If it is empty, they use the URL of the plane.
 	PagesURL string
 	// Expiry finds the certificates and tokens that expire soon. It can be nil.
-	Expiry *expiry.Watch
+	Expiry *expirywarn.Watch
 	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see callerClass). Zero
 	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
 	MaxConcurrent int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
-	Gate *gate.Gate
+	Gate *gatetoken.Gate
 	// Place and Trust supply the plane's current URL and trust roots, which a rotation can change. If Place is
 	// nil, the URL is fixed at Config.URL. If Trust is nil, the roots are fixed.
-	Place *signed.URL
-	Trust *signed.Trust
+	Place *signedconfig.URL
+	Trust *signedconfig.Trust
 	// Keep reports whether to keep the connection alive after a response. If it is nil, connections are always
 	// kept alive.
 	Keep func() bool
@@ -157,7 +157,7 @@ type call struct {
 	complete bool // the body was read to its end
 	who      store.Principal
 	with     secret.Digest // digest of the session or token
-	gate     gate.Use      // the presented gate token
+	gate     gatetoken.Use // the presented gate token
 	leave    func()        // releases the request's concurrency slots; nil if it holds none
 	told     bool          // a known machine sent the request, so do not record an unknown caller with Store.CallerUsed
 	old      bool          // the request was sent to a plane URL that is being retired
@@ -424,13 +424,13 @@ func retryAfter(err error) int {
 
 // standing returns the fixed response to a refused credential (R22), and nil if the
 // credential was accepted.
-func standing(s identity.Standing, machine string) error {
+func standing(s machinecred.Standing, machine string) error {
 	switch s {
-	case identity.Current, identity.Next:
+	case machinecred.Current, machinecred.Next:
 		return nil
-	case identity.Behind:
+	case machinecred.Behind:
 		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeBehind, Machine: machine}}
-	case identity.Revoked:
+	case machinecred.Revoked:
 		return &refusal{http.StatusGone, wire.ErrorDetail{Code: wire.CodeRevoked, Machine: machine}}
 	}
 	return errUnauthorized

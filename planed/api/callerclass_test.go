@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/gatetoken"
 )
 
 func TestStrangersDoNotCountAsRefusedMachines(t *testing.T) { // R19
@@ -14,7 +14,7 @@ func TestStrangersDoNotCountAsRefusedMachines(t *testing.T) { // R19
 	ctx, hangUp := context.WithCancel(t.Context())
 	c := &call{r: httptest.NewRequestWithContext(ctx, "POST", rt.Path, nil)}
 	open := a.classOf(rt, c)
-	a.Gate = gate.New("unread", "")
+	a.Gate = gatetoken.New("unread", "")
 	if gated := a.classOf(rt, c); open != machineClass || gated != publicClass {
 		t.Errorf("a request without a gate token has class %d on an open plane, and %d on a gated one", open, gated)
 	}

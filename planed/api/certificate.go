@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/ca"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -66,7 +66,7 @@ func (a *API) certify(c *call) error {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
-	if did.Standing == identity.Next {
+	if did.Standing == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
 	if err := standing(did.Standing, id); err != nil {

@@ -13,8 +13,8 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -133,15 +133,15 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	by := machine.By{Actor: "person:owner", Person: "owner", Owner: true}
-	if _, err := w.store.Edit(t.Context(), w.id, store.Change{By: by, At: w.clock.Now(), Ask: &machine.Wish{Kind: "rotate", CredentialKind: identity.MutualTLS}}); err != nil {
+	if _, err := w.store.Edit(t.Context(), w.id, store.Change{By: by, At: w.clock.Now(), Ask: &machine.Wish{Kind: "rotate", CredentialKind: machinecred.MutualTLS}}); err != nil {
 		t.Fatal(err)
 	}
 	key := [32]byte{1}
-	if did, err := w.store.Certify(t.Context(), store.Certification{Machine: w.id, Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()}}); err != nil || did.Standing != identity.Current {
+	if did, err := w.store.Certify(t.Context(), store.Certification{Machine: w.id, Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()}}); err != nil || did.Standing != machinecred.Current {
 		t.Fatal(did, err)
 	}
 	if did, err := w.store.Check(t.Context(), store.Check{Machine: w.id, Check: machine.Check{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
-		Mark: wire.CheckHeader{Instance: "a", Seq: 1}}, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil }}); err != nil || did.Standing != identity.Next {
+		Mark: wire.CheckHeader{Instance: "a", Seq: 1}}, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil }}); err != nil || did.Standing != machinecred.Next {
 		t.Fatal(did, err)
 	}
 	rec := w.metrics()

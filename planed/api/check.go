@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/ca"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -72,7 +72,7 @@ func (a *API) check(c *call) error {
 			return &b, decodeLenient(c.body, &b)
 		},
 	})
-	c.told = did.Standing == identity.Current || did.Standing == identity.Next || did.Standing == identity.Behind
+	c.told = did.Standing == machinecred.Current || did.Standing == machinecred.Next || did.Standing == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.LimitError)) {
 			a.metrics.checkFailed.Inc()
@@ -85,8 +85,8 @@ func (a *API) check(c *call) error {
 	}
 	a.metrics.checks[did.Standing].Inc()
 	switch did.Standing {
-	case identity.Current:
-	case identity.Next:
+	case machinecred.Current:
+	case machinecred.Next:
 		a.metrics.confirmed.Inc()
 	default:
 		return standing(did.Standing, id)
@@ -220,7 +220,7 @@ func newMark() (m [16]byte) {
 	return m
 }
 
-func appendAsked(b []byte, asked machine.Asked, toward identity.Kind) []byte {
+func appendAsked(b []byte, asked machine.Asked, toward machinecred.Kind) []byte {
 	b = append(b, `,"requests":{`...)
 	sep := ""
 	for _, q := range []struct {
@@ -268,7 +268,7 @@ func (a *API) rotate(c *call) error {
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
 		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), Gap: a.Policy.MinGap(),
 	})
-	if did.Standing == identity.Next {
+	if did.Standing == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
 	if did.Staged {

@@ -16,9 +16,9 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/gate"
-	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store/bolt"
 )
 
@@ -59,7 +59,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	_, g, old, _ := twoTokens(b)
 	a := &API{Config: Config{Gate: g}}
 	s := secret.New("fm_")
-	row := identity.Make(s.Digest())
+	row := machinecred.Make(s.Digest())
 	req := httptest.NewRequest("POST", wire.PathCheck, nil)
 	req.Header.Set("Authorization", "Bearer "+wire.NewMachineID()+"."+s.Reveal())
 	req.Header.Set(wire.HeaderGate, old)
@@ -70,7 +70,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 			b.Fatal("the gate is closed")
 		}
 		_, presented := machineBearer(c.r)
-		if row.Judge(presented) != identity.Current {
+		if row.Judge(presented) != machinecred.Current {
 			b.Fatal("the credential is refused")
 		}
 	}
@@ -102,7 +102,7 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 	wg.Wait()
 }
 
-func benchmarkCheck(b *testing.B, g *gate.Gate, token string, orders int, short bool) {
+func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, short bool) {
 	st, err := bolt.Open(filepath.Join(b.TempDir(), "db"), bolt.Options{Create: true})
 	if err != nil {
 		b.Fatal(err)

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/vouch"
+	"fleet.example/fleet/planed/rightschange"
 )
 
 // waiting is a machine that waits for approval.
@@ -175,7 +175,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 	w.api.RequireTouch = true
 	key := newSK(t, "ed25519", 1)
 	w.giveKey("member", key)
-	w.clock.Advance(vouch.Youth)
+	w.clock.Advance(rightschange.Youth)
 	m := w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden || !strings.Contains(rec.Body.String(), wire.CodeTouchRequired) {
 		t.Fatal(rec.Code, rec.Body)

@@ -8,14 +8,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/expiry"
+	"fleet.example/fleet/planed/expirywarn"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
 // expiring is a Prometheus collector for the plane's certificates and for tokens.
 type expiring struct {
-	watch *expiry.Watch
+	watch *expirywarn.Watch
 	now   func() time.Time
 }
 
@@ -37,7 +37,7 @@ func (e expiring) Collect(ch chan<- prometheus.Metric) {
 	for _, s := range soon {
 		counts[s.Kind]++
 	}
-	for _, kind := range expiry.Kinds {
+	for _, kind := range expirywarn.Kinds {
 		if kind != wire.ExpiryToken || err == nil {
 			ch <- prometheus.MustNewConstMetric(expiringDesc, prometheus.GaugeValue, counts[kind], kind)
 		}
@@ -62,7 +62,7 @@ func (a *API) addExpiringKeys(ctx context.Context, by machine.By, doc *wire.Over
 // warnOfTokenEnd tells a job that its token expires soon.
 func (a *API) warnOfTokenEnd(c *call) {
 	token := store.Token{Name: c.who.Name, Scopes: c.who.Scopes, CreatedAt: c.who.CreatedAt, ExpiresAt: c.who.ExpiresAt}
-	if c.who.Kind == "token" && expiry.WarnsJob(token, a.Now()) {
+	if c.who.Kind == "token" && expirywarn.WarnsJob(token, a.Now()) {
 		c.announceEnd(token)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machinecred"
 )
 
 // proof is the context key that marks a request as the plane's own self-test (see Present).
@@ -47,8 +47,8 @@ func (a *API) retiring(rt *Route, c *call) {
 // usedBy attributes a use of the retiring gate token to a machine. Handlers that require a gate token call it
 // after they verify the machine's credential. The check handler is the exception, because Store.Check records
 // the use itself.
-func (a *API) usedBy(c *call, id string, s identity.Standing) {
-	if !c.gate.Retiring && !c.old || s == identity.Unknown || s == identity.Revoked {
+func (a *API) usedBy(c *call, id string, s machinecred.Standing) {
+	if !c.gate.Retiring && !c.old || s == machinecred.Unknown || s == machinecred.Revoked {
 		return
 	}
 	// Do not record a use of the retiring URL here. That is recorded when one of the machine's checks reports the
@@ -92,7 +92,7 @@ func (a *API) material(c *call) error {
 	if err != nil {
 		return err
 	}
-	if s == identity.Next {
+	if s == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
 	if err := standing(s, id); err != nil {

@@ -16,18 +16,18 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
 )
 
 // twoTokens is a gate that accepts versions 1 and 2. Version 1 is retiring.
-func twoTokens(t testing.TB) (file string, g *gate.Gate, old, fresh string) {
+func twoTokens(t testing.TB) (file string, g *gatetoken.Gate, old, fresh string) {
 	t.Helper()
 	file = filepath.Join(t.TempDir(), "gate")
-	must(t, gate.Make(file, 1))
-	must(t, gate.Make(file+".secondary", 2))
-	g = gate.New(file, "")
+	must(t, gatetoken.Make(file, 1))
+	must(t, gatetoken.Make(file+".secondary", 2))
+	g = gatetoken.New(file, "")
 	f, err := g.Read()
 	must(t, err)
 	g.Hold(f)
@@ -52,10 +52,10 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 	t.Helper()
 	w = newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	file := filepath.Join(t.TempDir(), "gate")
-	must(t, gate.Make(file, 1))
-	g := gate.New(file, "")
+	must(t, gatetoken.Make(file, 1))
+	g := gatetoken.New(file, "")
 	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat, Log: hclog.NewNullLogger(), Now: w.clock.Now,
-		Material: gate.Material{Gate: g, Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
+		Material: gatetoken.Material{Gate: g, Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))
 	w.api = New(Config{Gate: g, Store: w.store, URL: "https://plane.example", Policy: w.api.Policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now})

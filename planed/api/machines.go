@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -99,20 +99,20 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	}
 	r := did.Row
 	answer := wire.AdmitAnswer{Machine: r.ID, Generation: r.Credential.Generation, Status: admission(did.Outcome), Name: r.Name, Owner: r.Owner}
-	answer.JoinToken = !joinToken.IsZero() && did.Outcome == identity.Made
+	answer.JoinToken = !joinToken.IsZero() && did.Outcome == machinecred.Made
 	if !answer.JoinToken {
 		answer.Gate = a.gateValue()
 	}
 	return c.answer(answer)
 }
 
-func admission(o identity.Admission) string {
+func admission(o machinecred.Admission) string {
 	switch o {
-	case identity.Made:
+	case machinecred.Made:
 		return wire.AdmitNew
-	case identity.Replaced:
+	case machinecred.Replaced:
 		return wire.AdmitReplaced
-	case identity.Same:
+	case machinecred.Same:
 		return wire.AdmitSame
 	default:
 		return wire.AdmitLiving
@@ -230,9 +230,9 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 	switch {
 	case err != nil:
 		return bad("credential_kind must be %s or %s, not %.64q", wire.KindBearer, wire.KindMTLS, req.CredentialKind)
-	case kind != identity.NoKind && req.Kind != wire.RequestRotate:
+	case kind != machinecred.NoKind && req.Kind != wire.RequestRotate:
 		return bad(`"credential_kind" can be used only if "kind" is "rotate"`)
-	case kind == identity.MutualTLS && a.MTLSURL == "":
+	case kind == machinecred.MutualTLS && a.MTLSURL == "":
 		return errNoMTLS
 	}
 	return a.editAndShow(c, store.Change{Ask: &machine.Wish{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind}})

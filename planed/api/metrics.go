@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
@@ -19,7 +19,7 @@ import (
 // an address.
 type metrics struct {
 	registry    *prometheus.Registry
-	checks      [identity.Barred + 1]prometheus.Counter // number of checks, indexed by identity.Standing
+	checks      [machinecred.Barred + 1]prometheus.Counter // number of checks, indexed by machinecred.Standing
 	checkFailed prometheus.Counter
 	staged      prometheus.Counter
 	confirmed   prometheus.Counter
@@ -49,9 +49,9 @@ func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics
 	m := &metrics{registry: prometheus.NewRegistry()}
 	checks := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_checks_total", Help: "Checks, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
-	for s, name := range map[identity.Standing]string{
-		identity.Unknown: "unauthorized", identity.Current: "current", identity.Next: "next",
-		identity.Behind: "behind", identity.Revoked: "revoked", identity.Barred: "barred",
+	for s, name := range map[machinecred.Standing]string{
+		machinecred.Unknown: "unauthorized", machinecred.Current: "current", machinecred.Next: "next",
+		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred",
 	} {
 		m.checks[s] = checks.WithLabelValues(name)
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/vouch"
+	"fleet.example/fleet/planed/rightschange"
 )
 
 func TestRefusalsAreCountedByCode(t *testing.T) { // R22
@@ -31,7 +31,7 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	w.check(w.id, w.key, mark, `{}`)                                                     // revoked
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")                        // deleted
 	w.do("GET", wire.PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb", w.creds["owner"], "") // not_found
-	w.clock.Advance(vouch.Recent)
+	w.clock.Advance(rightschange.Recent)
 	w.do("POST", wire.PathPersons, w.creds["owner"], `{"name":"mo","role":"member"}`) // refused with the code signature_required
 	out := w.metrics()
 	if counted := strings.Count(out, "fleet_refusals_total{"); counted != len(codes) {

@@ -23,8 +23,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 const aKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
@@ -129,7 +129,7 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 			w.giveKey("owner", k)
 		}
 		w.giveKey("member", others)
-		w.clock.Advance(vouch.Youth)
+		w.clock.Advance(rightschange.Youth)
 		inst, cred := secret.New("").Digest().Hex(), secret.New("fm_").Digest().Hex()
 		subject := func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(inst, cred)) }
 		admit := func(touch *wire.Touch) (int, string) {

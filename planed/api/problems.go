@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 )
@@ -15,7 +15,7 @@ import (
 var problemsDesc = prometheus.NewDesc("fleet_problems", "Machines, orders and other things that need attention, as in fleet overview.",
 	[]string{"kind", "severity"}, nil)
 
-// problemGauges is a Prometheus collector with one series for each row of problem.Kinds.
+// problemGauges is a Prometheus collector with one series for each row of alertkind.Kinds.
 type problemGauges struct {
 	api *API
 
@@ -31,7 +31,7 @@ func (g *problemGauges) Collect(ch chan<- prometheus.Metric) {
 	if err != nil { // the other metrics must still arrive, and they show that the store fails
 		return
 	}
-	for _, kind := range problem.Kinds {
+	for _, kind := range alertkind.Kinds {
 		count := kind.Count(&doc, g.api.Now())
 		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(count), kind.Name, kind.Severity())
 	}

@@ -18,7 +18,7 @@ import (
 //
 //   - The person's bucket is the overall limit: new sessions, keys and tokens add no credit.
 //   - The other buckets are smaller, so one stolen session, key or token cannot use up the credit that the
-//     person needs to lock the thief out. A thief who has a key that can authorize changes (see package vouch)
+//     person needs to lock the thief out. A thief who has a key that can authorize changes (see package rightschange)
 //     can do more harm: add keys until the person's credit runs out, or remove the person's other keys. Another
 //     owner must then lock the person.
 //

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -52,7 +52,7 @@ func (a *API) receive(rt *Route, c *call) error {
 	if (rt.Who == Machine || rt.Who == Sleeper) && (c.r.ContentLength > largeBody || c.r.ContentLength < 0) {
 		if id, by := a.caller(c.r); !a.Store.Known(id, by) {
 			if rt.Path == wire.PathCheck {
-				a.metrics.checks[identity.Unknown].Inc()
+				a.metrics.checks[machinecred.Unknown].Inc()
 			}
 			return errUnauthorized
 		}

@@ -8,9 +8,9 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
@@ -70,7 +70,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, rotation.ErrNone), errors.Is(err, rotation.ErrNarrowing), errors.Is(err, rotation.ErrNothing), errors.Is(err, rotation.ErrTooMany),
 		errors.Is(err, rotation.ErrOther), errors.Is(err, rotation.ErrUnsigned), errors.As(err, new(*rotation.VersionError)),
 		errors.Is(err, store.ErrKeyTaken), errors.Is(err, store.ErrTooManyKeys), errors.Is(err, store.ErrExists), errors.Is(err, machine.ErrOtherRecord),
-		errors.Is(err, identity.ErrGeneration), errors.Is(err, identity.ErrReused), errors.Is(err, identity.ErrSuperseded):
+		errors.Is(err, machinecred.ErrGeneration), errors.Is(err, machinecred.ErrReused), errors.Is(err, machinecred.ErrSuperseded):
 		return http.StatusConflict, detail(wire.CodeConflict)
 	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "check its progress with fleet rotate gate --status, or cancel it with fleet rotate gate --abort"}
@@ -94,7 +94,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock"}
 	case errors.Is(err, login.ErrNoTouch):
 		return errTouch.status, errTouch.detail
-	case errors.Is(err, machine.ErrNoKind), errors.Is(err, naming.ErrTooManyLabels), errors.Is(err, identity.ErrNoDigest), errors.Is(err, login.ErrKey),
+	case errors.Is(err, machine.ErrNoKind), errors.Is(err, naming.ErrTooManyLabels), errors.Is(err, machinecred.ErrNoDigest), errors.Is(err, login.ErrKey),
 		errors.As(err, new(*store.NoKeyError)):
 		return http.StatusBadRequest, detail(wire.CodeBadRequest)
 	case errors.Is(err, store.ErrRefused), errors.Is(err, store.ErrSessionEnded), errors.Is(err, login.ErrNonce), errors.Is(err, login.ErrSignature):

@@ -234,7 +234,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 			return doc, err
 		}
 	}
-	f.Hear(r, replicas)
+	f.RecordReplicas(r, replicas)
 	doc.Waiting = s.WaitsFor(f, now)
 	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
 		doc.Waiting = "an owner to run fleet rotate url and reach the plane at " + doc.ToValue

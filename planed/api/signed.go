@@ -12,10 +12,10 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/login"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // url returns the current URL of the plane.
@@ -52,7 +52,7 @@ func (a *API) isOwnURL(at string) bool {
 }
 
 // now returns the current state of the signed material of the given kind (URL or trust roots), or nil.
-func (a *API) now(kind string) *signed.Now {
+func (a *API) now(kind string) *signedconfig.Now {
 	switch {
 	case kind == wire.MaterialURL && a.Place != nil:
 		return a.Place.Now()
@@ -91,7 +91,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	if len(given.Statement) > wire.MaxStatement || len(given.Signature) > wire.MaxStatement {
 		return nil, errTooLarge
 	}
-	st, signing, err := signed.Read(kind, given)
+	st, signing, err := signedconfig.Read(kind, given)
 	if err != nil {
 		return nil, bad("%s", err)
 	}
@@ -119,7 +119,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	case err != nil:
 		return nil, err
 	case a.Now().Before(k.VouchesAt):
-		return nil, &vouch.YoungError{Key: key, From: k.VouchesAt}
+		return nil, &rightschange.YoungError{Key: key, From: k.VouchesAt}
 	case person == c.who.Person: // the key is the caller's, and steer has already checked that the caller is an owner
 		return &signing, nil
 	}
@@ -158,7 +158,7 @@ func (a *API) reported(ctx context.Context, kind string) (high int64, err error)
 // signedView adds the values that a person needs to sign the next statement.
 func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported int64) {
 	value := func(g rotation.Signed) string {
-		if st, _, err := signed.Read(doc.Kind, g); err == nil {
+		if st, _, err := signedconfig.Read(doc.Kind, g); err == nil {
 			return st.Value()
 		}
 		return ""

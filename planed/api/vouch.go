@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // vouched identifies the caller of a request that changes access rights, and verifies the request's signature.
@@ -33,7 +33,7 @@ func (a *API) vouched(c *call) (machine.By, error) {
 	if err != nil {
 		a.Log.Warn("did not accept the signature for a change of rights", "person", c.who.Person, "reason", err.Error())
 		if useless(err) {
-			err = vouch.ErrUnsigned
+			err = rightschange.ErrUnsigned
 		}
 		return by, err
 	}
@@ -59,7 +59,7 @@ func (a *API) owned(c *call, s login.Signed) error {
 	case err != nil || owner != c.who.Person:
 		return errOthersKey
 	case a.Now().Before(key.VouchesAt):
-		return &vouch.YoungError{Key: key.Fingerprint, From: key.VouchesAt}
+		return &rightschange.YoungError{Key: key.Fingerprint, From: key.VouchesAt}
 	}
 	return a.useNonce(c, s)
 }
@@ -85,18 +85,18 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 		}
 		return by, err
 	}
-	by.Proof = vouch.Proof{Key: s.Fingerprint, Touched: s.Touched, NeedsTouch: true}
+	by.Proof = rightschange.Proof{Key: s.Fingerprint, Touched: s.Touched, NeedsTouch: true}
 	return by, nil
 }
 
-// unvouched turns an error from package vouch into a response. Released versions of fleet cannot sign changes, so the
+// unvouched turns an error from package rightschange into a response. Released versions of fleet cannot sign changes, so the
 // hint suggests a new login: the signature of a recent login is accepted instead.
 func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
 	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.Shell(a.url())}
-	young := (*vouch.YoungError)(nil)
+	young := (*rightschange.YoungError)(nil)
 	switch {
-	case errors.Is(err, vouch.ErrUnsigned):
-	case errors.Is(err, vouch.ErrUntouched):
+	case errors.Is(err, rightschange.ErrUnsigned):
+	case errors.Is(err, rightschange.ErrUntouched):
 		d.Code = wire.CodeTouchRequired
 		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " + printable.Shell(a.url()) + " --key ~/.ssh/id_ed25519_sk.pub"
 	case errors.As(err, &young):

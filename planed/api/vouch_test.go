@@ -17,7 +17,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/vouch"
+	"fleet.example/fleet/planed/rightschange"
 )
 
 func newSoftKey(t testing.TB) ssh.Signer {
@@ -120,7 +120,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 			person = "read"
 		}
 		path := strings.NewReplacer("{id}", w.id, "{name}", person, "{fingerprint}", "SHA256:member").Replace(rt.Path)
-		w.clock.Advance(vouch.Recent)
+		w.clock.Advance(rightschange.Recent)
 		rec := w.do(rt.Method, path, w.creds["owner"], body)
 		if rec.Code != http.StatusForbidden || codeOf(rec) != wire.CodeSignatureRequired || !strings.Contains(rec.Body.String(), `"hint":"fleet login https://plane.example"`) {
 			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)
@@ -138,7 +138,7 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 	own, others := newSoftKey(t), newSoftKey(t)
 	w.giveKey("owner", own)
 	w.giveKey("member", others)
-	w.clock.Advance(vouch.Youth)
+	w.clock.Advance(rightschange.Youth)
 	young := newSoftKey(t)
 	w.giveKey("owner", young)
 	const body, other = `{"name":"new","scopes":["read"],"expires_s":60}`, `{"name":"new","scopes":["rotate"],"expires_s":60}`
@@ -179,7 +179,7 @@ func TestOneSignatureTransfersManyMachines(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	own := newSoftKey(t)
 	w.giveKey("owner", own)
-	w.clock.Advance(vouch.Youth)
+	w.clock.Advance(rightschange.Youth)
 	const body = `{"to":"member"}`
 	path := func(id string) string { return wire.PathMachines + "/" + id + "/transfer" }
 	header := w.sign(own, "POST", path(w.id), body)
@@ -201,7 +201,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	w.api.RequireTouch = true
 	soft, untouched, hard := newSoftKey(t), newSK(t, "ed25519", 0), newSK(t, "ed25519", 1)
 	w.giveKey("owner", soft)
-	w.clock.Advance(vouch.Youth)
+	w.clock.Advance(rightschange.Youth)
 	add := func(k, by ssh.Signer) *httptest.ResponseRecorder {
 		const path = wire.PathPersons + "/owner/keys"
 		body := `{"public_key":"` + authorized(k) + `"}`
@@ -211,7 +211,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 		t.Fatal("a person without a security key cannot add one:", rec.Code, rec.Body)
 	}
 	w.giveKey("owner", untouched)
-	w.clock.Advance(vouch.Youth)
+	w.clock.Advance(rightschange.Youth)
 	for name, by := range map[string]ssh.Signer{"a software key": soft, "a key that was not touched": untouched} {
 		if rec := add(newSoftKey(t), by); rec.Code != http.StatusForbidden {
 			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)

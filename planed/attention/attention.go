@@ -1,5 +1,5 @@
 // Package attention decides what needs a person's attention. The overview of `fleet`, the web pages and the
-// notifications all ask it, so that they agree. Package problem declares the kinds.
+// notifications all ask it, so that they agree. Package alertkind declares the kinds.
 //
 // The invariant: something needs attention if it has gone wrong and nobody has chosen or allowed it. A machine within the
 // silence that its label allows, an agent that a person has stopped and an order that a person has stopped need none.
@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/machine"
@@ -20,14 +20,14 @@ import (
 )
 
 // Indexed lists the concerns that the index of machines can find, the most urgent first.
-var Indexed = slices.DeleteFunc(slices.Clone(problem.Kinds), func(k problem.Kind) bool {
+var Indexed = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.Kind) bool {
 	return k.Machines == nil || k.Name == wire.ConcernStuck
 })
 
 // Candidates selects the machines that can have a concern of Indexed, unless Grace or Down excuses them. The caller sets the
 // policy and the time.
 func Candidates(kind string) store.Selection {
-	m := problem.Named(kind).Machines
+	m := alertkind.Named(kind).Machines
 	return store.Selection{Presence: m.Presence, Lifecycle: m.Lifecycle, Readiness: m.Readiness, Blocker: m.Blocker, CloneSuspected: m.Clone}
 }
 

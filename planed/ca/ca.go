@@ -46,7 +46,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -119,7 +119,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber: serial(),
 		// The random number distinguishes two roots in programs that show only the subject.
-		Subject:               pkix.Name{CommonName: roothint.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
+		Subject:               pkix.Name{CommonName: cahint.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootLife),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
@@ -205,10 +205,10 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// Answers reports whether a client that sends this hint (roothint.Of) can verify Certificate.
+// Answers reports whether a client that sends this hint (cahint.Of) can verify Certificate.
 func (s *Server) Answers(hint string) bool {
-	issuedByIt := func(c *x509.Certificate) bool { return roothint.Of(c.AuthorityKeyId) == hint }
-	return hint == roothint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
+	issuedByIt := func(c *x509.Certificate) bool { return cahint.Of(c.AuthorityKeyId) == hint }
+	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
 }
 
 // template returns a certificate template that expires no later than the intermediate.

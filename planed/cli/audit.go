@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/localtime"
+	"fleet.example/fleet/core/text/parsetime"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
@@ -131,7 +131,7 @@ func parseBefore(s string) (seq uint64, want func(wire.AuditEntry) bool, err err
 			return 0, func(e wire.AuditEntry) bool { return e.At.Before(at) }, nil
 		}
 	}
-	if at, err := localtime.Parse(s, time.Local); err == nil { // as fleet audit prints it
+	if at, err := parsetime.Parse(s, time.Local); err == nil { // as fleet audit prints it
 		return 0, func(e wire.AuditEntry) bool { return e.At.Before(at) }, nil
 	}
 	return 0, nil, fault.Usagef("--before must be an entry's number, a date such as 2026-01-31, or a time such as 2026-01-31T00:00:00Z, not %q", s)

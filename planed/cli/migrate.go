@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/migrate"
+	"fleet.example/fleet/planed/storemove"
 )
 
 type migrateOptions struct {
@@ -51,11 +51,11 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	if err := datadir.BecomeOwner(dir); err != nil {
 		return err
 	}
-	move := migrate.ToPostgres
+	move := storemove.ToPostgres
 	if opts.to != "" {
-		move = migrate.ToFile
+		move = storemove.ToFile
 	}
-	r, err := move(ctx, migrate.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: func(ctx context.Context) error {
+	r, err := move(ctx, storemove.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: func(ctx context.Context) error {
 		client, err := running(dir)
 		if client == nil {
 			return err
@@ -84,7 +84,7 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	})
 }
 
-func printCounts(out *command.Text, r *migrate.Report) {
+func printCounts(out *command.Text, r *storemove.Report) {
 	out.Printf("%-14s %10s %10s\n", "TABLE", "SOURCE", "TARGET")
 	for _, t := range r.Tables {
 		if t.Source > 0 {

@@ -21,9 +21,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/api"
+	"fleet.example/fleet/planed/checkinterval"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/server"
 	"fleet.example/fleet/planed/setup"
 )
@@ -100,7 +100,7 @@ func (opts *serveOptions) flags() command.Flags {
 	}
 	checks := command.Flags{
 		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check every `D`").SetAnywhere(&opts.checkIntervalSet),
-		command.Int(&opts.checkRate, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
+		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
 		command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
 		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
 	}

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machinecred"
 )
 
 // Advance is the state of a machine that a person admitted in advance. Stores persist it as JSON.
@@ -30,8 +30,8 @@ func (a Advance) Unused() bool { return !a.ExpiresAt.IsZero() }
 func (a Advance) expired(now time.Time) bool { return a.Unused() && !now.Before(a.ExpiresAt) }
 
 // refuses reports whether an unused admission keeps a secret with this standing from ordinary requests.
-func (a Advance) refuses(s identity.Standing, now time.Time) bool {
-	return a.Unused() && s == identity.Current || a.expired(now) && s == identity.Next
+func (a Advance) refuses(s machinecred.Standing, now time.Time) bool {
+	return a.Unused() && s == machinecred.Current || a.expired(now) && s == machinecred.Next
 }
 
 func (a Advance) view(now time.Time) *wire.MachineAdmission {
@@ -52,10 +52,10 @@ var ErrOtherRecord = errors.New("this installation is already admitted as anothe
 
 // Join is like Rotate, for the first request of a machine whose admission is unused.
 func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, now time.Time) (did Rotated, ev []audit.Event, err error) {
-	if by.Judge(&r.Credential) != identity.Current || r.Advance.expired(now) {
-		return Rotated{Standing: identity.Unknown}, nil, nil
+	if by.Judge(&r.Credential) != machinecred.Current || r.Advance.expired(now) {
+		return Rotated{Standing: machinecred.Unknown}, nil, nil
 	}
-	did.Standing = identity.Current
+	did.Standing = machinecred.Current
 	did.Staged, err = r.Credential.Rotate(generation, digest)
 	if err != nil {
 		return did, nil, err

@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machinecred"
 )
 
 // Wish is a request for a machine to run its probes, upload its log or rotate its credential.
@@ -18,7 +18,7 @@ type Wish struct {
 	OlderThan time.Duration
 	// CredentialKind is the kind of credential that the machine should have after a
 	// rotation. NoKind keeps the current kind.
-	CredentialKind identity.Kind
+	CredentialKind machinecred.Kind
 }
 
 // Ask records a request for the machine to pick up at its next check (R16). If a pending request of the same
@@ -66,7 +66,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 		r.Asked.LogLines = w.Lines
 	}
 	detail := map[string]string{"kind": w.Kind}
-	if w.Kind == wire.RequestRotate && w.CredentialKind != identity.NoKind {
+	if w.Kind == wire.RequestRotate && w.CredentialKind != machinecred.NoKind {
 		r.Credential.Wish(w.CredentialKind)
 		detail["rung"] = KindName(w.CredentialKind)
 	}
@@ -74,16 +74,16 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 }
 
 // elsewhere reports whether kind differs from the credential kind that the machine uses or is switching to.
-func (r *Row) elsewhere(kind identity.Kind) bool {
+func (r *Row) elsewhere(kind machinecred.Kind) bool {
 	k := &r.Credential.Keys
 	to := k.Toward
-	if to == identity.NoKind {
-		to = identity.Bearer
+	if to == machinecred.NoKind {
+		to = machinecred.Bearer
 		if k.Mtls {
-			to = identity.MutualTLS
+			to = machinecred.MutualTLS
 		}
 	}
-	return kind != identity.NoKind && kind != to
+	return kind != machinecred.NoKind && kind != to
 }
 
 // AnswerLogs clears the open log request if its timestamp equals the given one (R16). It reports whether the

@@ -55,9 +55,9 @@ func isKernelRelease(s string) bool {
 	return err != nil && kernelRelease.MatchString(s)
 }
 
-// HearFacts stores the facts that came with the result of an order, and reports whether the row must be written. It
+// RecordFacts stores the facts that came with the result of an order, and reports whether the row must be written. It
 // then forgets the digest of the last body, because the row no longer matches that body.
-func (r *Row) HearFacts(reported map[string]string) bool {
+func (r *Row) RecordFacts(reported map[string]string) bool {
 	heard := facts(reported)
 	if heard == nil || maps.Equal(heard, r.Told.Facts) {
 		return false

@@ -35,7 +35,7 @@ func (r *Row) wantedInterval() OwnInterval {
 }
 
 // setLabels replaces the labels. If they choose another interval, it forgets the digest of the last body. The next
-// check then reaches Hear, instead of being answered without the row.
+// check then reaches RecordCheck, instead of being answered without the row.
 func (r *Row) setLabels(labels map[string]string) {
 	r.Labels = labels
 	if r.wantedInterval() != r.Told.Interval {

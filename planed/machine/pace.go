@@ -3,7 +3,7 @@ package machine
 import "time"
 
 // Pace holds the current check interval and the adjustments that keep machines' presence accurate under
-// changing load. A pace.Pacer recomputes it while the plane runs. A published Pace is immutable.
+// changing load. A checkinterval.Pacer recomputes it while the plane runs. A published Pace is immutable.
 type Pace struct {
 	Interval time.Duration // the interval that this plane sends to machines
 	Longest  time.Duration // the longest interval that a machine may still be using

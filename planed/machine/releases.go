@@ -19,8 +19,8 @@ func releases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 	return kept
 }
 
-// HearReleases is like HearFacts for wire.OrderReport.Releases.
-func (r *Row) HearReleases(reported []wire.MachineRelease) bool {
+// RecordReleases is like RecordFacts for wire.OrderReport.Releases.
+func (r *Row) RecordReleases(reported []wire.MachineRelease) bool {
 	heard := releases(reported)
 	if reported == nil || slices.Equal(heard, r.Told.Releases) {
 		return false

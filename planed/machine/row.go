@@ -23,8 +23,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
-	"fleet.example/fleet/planed/vouch"
+	"fleet.example/fleet/planed/machinecred"
+	"fleet.example/fleet/planed/rightschange"
 )
 
 // NamedBy records who chose a display name.
@@ -46,7 +46,7 @@ type Row struct {
 	AdmittedAt   time.Time
 	Advance      Advance
 	Installation secret.Digest
-	Credential   identity.Row
+	Credential   machinecred.Row
 	IssuedAt     time.Time // when the current generation was admitted or first used
 	StagedAt     time.Time // when the next credential generation was staged; zero if none is pending
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
@@ -201,9 +201,9 @@ type By struct {
 	// Session is the digest of the caller's login session or token. The store revalidates it inside the write
 	// transaction, in case it has just been revoked. It is zero for planed commands run on the plane's host.
 	Session secret.Digest
-	// Proof shows that the person authorized this request (see package vouch). Changes to access rights require
+	// Proof shows that the person authorized this request (see package rightschange). Changes to access rights require
 	// it in addition to a valid session.
-	Proof vouch.Proof
+	Proof rightschange.Proof
 }
 
 // Publishing says where the versions of a limited person count like those of an operator (see wire.AccessKey).
@@ -258,7 +258,7 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 		Owner:        a.By.Person,
 		AdmittedAt:   now,
 		Installation: a.Installation,
-		Credential:   identity.Make(a.Credential),
+		Credential:   machinecred.Make(a.Credential),
 		IssuedAt:     now,
 	}
 	r.adorn(a)
@@ -270,10 +270,10 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 }
 
 // Admit readmits an installation that already has a row (R6, R23).
-func (r *Row) Admit(a Admission, now time.Time) (identity.Admission, []audit.Event, error) {
+func (r *Row) Admit(a Admission, now time.Time) (machinecred.Admission, []audit.Event, error) {
 	before := r.Credential
 	outcome := r.Credential.Admit(a.Credential)
-	if outcome != identity.Replaced {
+	if outcome != machinecred.Replaced {
 		return outcome, nil, nil
 	}
 	if err := r.manages(a.By); err != nil {
@@ -347,27 +347,27 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 }
 
 // KindName returns the wire name of a credential kind, or "" for NoKind.
-func KindName(r identity.Kind) string {
+func KindName(r machinecred.Kind) string {
 	switch r {
-	case identity.Bearer:
+	case machinecred.Bearer:
 		return wire.KindBearer
-	case identity.MutualTLS:
+	case machinecred.MutualTLS:
 		return wire.KindMTLS
 	}
 	return ""
 }
 
 // ParseKind parses what KindName returns.
-func ParseKind(s string) (identity.Kind, error) {
+func ParseKind(s string) (machinecred.Kind, error) {
 	switch s {
 	case "":
-		return identity.NoKind, nil
+		return machinecred.NoKind, nil
 	case wire.KindBearer:
-		return identity.Bearer, nil
+		return machinecred.Bearer, nil
 	case wire.KindMTLS:
-		return identity.MutualTLS, nil
+		return machinecred.MutualTLS, nil
 	}
-	return identity.NoKind, ErrCredentialKind
+	return machinecred.NoKind, ErrCredentialKind
 }
 
 // Transfer gives the machine to another person. The machine keeps its credential,
@@ -409,7 +409,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.Time) (did Rotated, ev []audit.Event, err error) {
 	s, ev, used := r.Use(by, now)
 	did.Standing = s
-	if s != identity.Current && s != identity.Next {
+	if s != machinecred.Current && s != machinecred.Next {
 		return did, nil, nil
 	}
 	did.Staged, err = r.Credential.Rotate(generation, digest)
@@ -427,10 +427,10 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 
 // Rotated is the outcome of a machine's request to rotate its credential or to get a certificate.
 type Rotated struct {
-	Standing identity.Standing // the credential's standing before the request; Next means that it is now Current
-	Staged   bool              // the digest or key was staged by this request
-	Changed  bool              // the row must be written
-	Joined   bool              // Row.Join has accepted the request
+	Standing machinecred.Standing // the credential's standing before the request; Next means that it is now Current
+	Staged   bool                 // the digest or key was staged by this request
+	Changed  bool                 // the row must be written
+	Joined   bool                 // Row.Join has accepted the request
 }
 
 // Proof is what a machine presented: its secret or a certificate.
@@ -443,7 +443,7 @@ type Proof struct {
 func Bearer(d secret.Digest) Proof { return Proof{Digest: d} }
 
 // Judge classifies the presented secret or certificate against the stored credential r.
-func (p Proof) Judge(r *identity.Row) identity.Standing {
+func (p Proof) Judge(r *machinecred.Row) machinecred.Standing {
 	if p.Key {
 		return r.JudgeKey(p.Digest)
 	}
@@ -452,9 +452,9 @@ func (p Proof) Judge(r *identity.Row) identity.Standing {
 
 // Use records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
 // "changed" reports whether the row must be saved.
-func (r *Row) Use(p Proof, now time.Time) (s identity.Standing, ev []audit.Event, changed bool) {
+func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Event, changed bool) {
 	if r.Advance.refuses(p.Judge(&r.Credential), now) {
-		return identity.Unknown, nil, false
+		return machinecred.Unknown, nil, false
 	}
 	was := r.Credential.Keys.Mtls
 	use := r.Credential.Use
@@ -462,7 +462,7 @@ func (r *Row) Use(p Proof, now time.Time) (s identity.Standing, ev []audit.Event
 		use = r.Credential.UseKey
 	}
 	s, changed = use(p.Digest)
-	if s != identity.Next {
+	if s != machinecred.Next {
 		return s, nil, changed
 	}
 	r.IssuedAt, r.CloneSuspected = now, false
@@ -474,9 +474,9 @@ func (r *Row) Use(p Proof, now time.Time) (s identity.Standing, ev []audit.Event
 		ev = r.promoted(now)
 	}
 	if is := r.Credential.Keys.Mtls; is != was {
-		kind := identity.Bearer
+		kind := machinecred.Bearer
 		if is {
-			kind = identity.MutualTLS
+			kind = machinecred.MutualTLS
 		} else {
 			r.CertifiedTo = time.Time{}
 		}
@@ -502,15 +502,15 @@ type Certification struct {
 // audited, because they happen many times a day and would add no information.
 func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error) {
 	if r.Advance.Unused() {
-		return Rotated{Standing: identity.Unknown}, nil, nil
+		return Rotated{Standing: machinecred.Unknown}, nil, nil
 	}
 	keys := r.Credential.Keys
 	var changed bool
 	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
-	if err != nil || did.Standing != identity.Current && did.Standing != identity.Next {
+	if err != nil || did.Standing != machinecred.Current && did.Standing != machinecred.Next {
 		return did, nil, err
 	}
-	if did.Standing == identity.Next {
+	if did.Standing == machinecred.Next {
 		r.IssuedAt, r.StagedAt, r.CloneSuspected = c.At, time.Time{}, false
 		ev = r.promoted(c.At)
 	}

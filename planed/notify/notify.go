@@ -1,4 +1,4 @@
-// Package notify tells the operator what needs attention. Package problem lists the kinds.
+// Package notify tells the operator what needs attention. Package alertkind lists the kinds.
 //
 // # Invariants
 //
@@ -41,7 +41,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/attention"
-	"fleet.example/fleet/planed/expiry"
+	"fleet.example/fleet/planed/expirywarn"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
@@ -72,7 +72,7 @@ type Config struct {
 	Send   func(context.Context, *wire.Notification) error
 	Log    hclog.Logger
 	Duty   Duty
-	Expiry *expiry.Watch
+	Expiry *expirywarn.Watch
 	// Overview returns the facts for the kinds of problem that have no events of their own.
 	Overview func(context.Context) (wire.Overview, error)
 }

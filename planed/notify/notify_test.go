@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/expiry"
+	"fleet.example/fleet/planed/expirywarn"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
@@ -38,7 +38,7 @@ type plane struct {
 	labels  map[string]map[string]string
 	offline bool // all sending fails
 	facts   wire.Overview
-	watch   *expiry.Watch
+	watch   *expirywarn.Watch
 	has     []wire.MachineRelease // the versions of every machine
 	reason  string                // why every agent has stopped; "" if they run
 	checks  []string              // the failing checks of every machine

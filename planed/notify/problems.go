@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -42,8 +42,8 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 	}
 
 	gone := maps.Clone(n.state.Problems)
-	for _, kind := range problem.Kinds {
-		if kind.Notice == problem.OwnEvents {
+	for _, kind := range alertkind.Kinds {
+		if kind.Notice == alertkind.OwnEvents {
 			continue
 		}
 		for _, p := range kind.Find(&doc, now) {
@@ -65,7 +65,7 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 
 func (n *Notifier) resolve(key string, now time.Time) {
 	kind, _, _ := strings.Cut(key, "/")
-	if problem.Named(kind).Notice == problem.StartAndEnd {
+	if alertkind.Named(kind).Notice == alertkind.StartAndEnd {
 		n.enqueue(queued{Event: wire.NotifyResolved, At: now, Kind: kind, Summary: "resolved: " + n.state.Problems[key]})
 	}
 	delete(n.state.Problems, key)

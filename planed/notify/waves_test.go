@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/planed/expiry"
+	"fleet.example/fleet/planed/expirywarn"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -103,7 +103,7 @@ func TestExpiryIsReportedAheadAndWhenItHappens(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		certificate := &x509.Certificate{NotBefore: time.Now(), NotAfter: time.Now().Add(8 * time.Hour)}
 		p.stop()
-		p.watch = &expiry.Watch{
+		p.watch = &expirywarn.Watch{
 			Certificates: func() map[string]*x509.Certificate {
 				return map[string]*x509.Certificate{wire.ExpiryCertificate: certificate}
 			},

@@ -5,9 +5,9 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// HearDownload stores the progress in a report that Report has applied. Unlike a state, progress can change any number
+// RecordDownload stores the progress in a report that Report has applied. Unlike a state, progress can change any number
 // of times, so the machine must pay for the request.
-func (o *Order) HearDownload(r *wire.OrderReport) (changed bool) {
+func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 	if r.Download == nil || !o.downloads() {
 		return false
 	}

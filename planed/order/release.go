@@ -72,8 +72,8 @@ func (r *Release) YieldsBefore(other *Release) bool {
 	return own.Number < others.Number
 }
 
-// Hear takes note of a new batch of the release.
-func (r *Release) Hear(b *Batch, about wire.BatchAbout) {
+// RecordBatch takes note of a new batch of the release.
+func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 	mark, latest := about.Release, r.Latest.Release
 	switch {
 	case r.Managed && !b.Managed:

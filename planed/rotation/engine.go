@@ -331,7 +331,7 @@ func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	if err != nil {
 		return f, err
 	}
-	f.Hear(s.Run, replicas)
+	f.RecordReplicas(s.Run, replicas)
 	t, err := e.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
 	if err != nil {
 		return f, err

@@ -111,8 +111,8 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 	return "the old version to be unused for " + f.Flat.String() + "; it has been unused for " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
 }
 
-// Hear fills in Ready, Proved, Erased and Late from the reports of the live replicas.
-func (f *Facts) Hear(run *Run, replicas []Replica) {
+// RecordReplicas fills in Ready, Proved, Erased and Late from the reports of the live replicas.
+func (f *Facts) RecordReplicas(run *Run, replicas []Replica) {
 	f.Ready, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
 	for _, r := range replicas {
 		ready := slices.Contains(r.Versions, run.From) && slices.Contains(r.Versions, run.To)

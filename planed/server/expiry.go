@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// certificatesInUse implements expiry.Watch.Certificates.
+// certificatesInUse implements expirywarn.Watch.Certificates.
 func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 	inUse := map[string]*x509.Certificate{}
 	file, external := s.certs.(*fileCert)

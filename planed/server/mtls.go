@@ -31,7 +31,7 @@ type authority struct {
 // Current is the authority in use.
 func (a *authority) Current() *ca.Server { return a.current.Load() }
 
-// Retire implements signed.Authority.
+// Retire implements signedconfig.Authority.
 func (a *authority) Retire(roots []*x509.Certificate) error {
 	a.mu.Lock()
 	a.retired = roots

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/checkinterval"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/store"
 )
@@ -21,8 +21,8 @@ import (
 func (s *Server) openPacer() {
 	o := s.opts
 	o.Policy.Live = new(atomic.Pointer[machine.Pace])
-	s.pacer = &pace.Pacer{Policy: o.Policy, Rate: o.CheckRate, Most: wire.MaxInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
-		Update: pace.File(filepath.Join(o.Dir, datadir.FilePace))}
+	s.pacer = &checkinterval.Pacer{Policy: o.Policy, Rate: o.CheckRate, Most: wire.MaxInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
+		Update: checkinterval.File(filepath.Join(o.Dir, datadir.FilePace))}
 	if s.replica != nil {
 		s.pacer.Update = sharedPace(s.replica.Board, s.pacer.Update)
 	}
@@ -35,7 +35,7 @@ func (s *Server) openPacer() {
 // sharedPace stores the Pacer's state in the database, where all replicas see it. It also keeps a copy in a
 // local file, so that the state survives a migration to another store. File errors are ignored, because the
 // file is only a copy.
-func sharedPace(board *replica.Board, file pace.Update) pace.Update {
+func sharedPace(board *replica.Board, file checkinterval.Update) checkinterval.Update {
 	return func(ctx context.Context, change func([]byte) ([]byte, error)) error {
 		var failed error
 		next, err := replica.Update(store.Urgent(ctx), board, "pace", func(record *[]byte) bool {

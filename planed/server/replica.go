@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store/postgres"
@@ -91,11 +91,11 @@ func (s *Server) relogin() {
 
 // share wraps a material so that it stays in sync with the other replicas.
 func (s *Server) share(m rotation.Material) rotation.Material {
-	g, ok := m.(gate.Material)
+	g, ok := m.(gatetoken.Material)
 	if !ok {
 		return s.replica.files.Material(m)
 	}
-	return gate.Shared{Material: g, Store: s.store, Log: s.opts.Log,
+	return gatetoken.Shared{Material: g, Store: s.store, Log: s.opts.Log,
 		Pool: func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error) {
 			return replica.Update(ctx, s.replica.Board, "gate", change)
 		}}

@@ -31,15 +31,15 @@ import (
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/checkinterval"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/expiry"
-	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/expirywarn"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/notify"
-	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/postgres"
 	"fleet.example/fleet/planed/web"
@@ -59,19 +59,19 @@ type Server struct {
 	// authority is always set, even if the server certificate comes from --tls-cert.
 	authority  *authority
 	pagesCert  *fileCert // nil without --pages-tls-cert
-	expiry     *expiry.Watch
+	expiry     *expirywarn.Watch
 	presented  datadir.Presented
 	sink       *audit.Sink
 	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
 	conns      atomic.Int64
-	pacer      *pace.Pacer
+	pacer      *checkinterval.Pacer
 	handshakes *handshakes
 	guard      *guard
-	gate       *gate.Gate       // nil without --gate-token-file
+	gate       *gatetoken.Gate  // nil without --gate-token-file
 	gateEngine *rotation.Engine // nil if gate is nil
-	place      *signed.URL
-	trust      *signed.Trust
+	place      *signedconfig.URL
+	trust      *signedconfig.Trust
 	engines    []*rotation.Engine // one for each kind of material that can be rotated
 	replica    *asReplica         // nil unless the store is PostgreSQL
 
@@ -153,7 +153,7 @@ func Start(o *Options) (_ *Server, err error) {
 			return nil, err
 		}
 	}
-	s.expiry = &expiry.Watch{Certificates: s.certificatesInUse, Tokens: s.store.Tokens}
+	s.expiry = &expirywarn.Watch{Certificates: s.certificatesInUse, Tokens: s.store.Tokens}
 	s.openPacer()
 	shared, _ := s.store.(*postgres.Store)
 	if shared != nil {

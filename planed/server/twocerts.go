@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/planed/compat"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store"
 )
 
 // Invariant: --tls-cert takes no certificate away from a machine that has pinned a root of the plane's own CA.
 //
-// Such a machine names its root in the TLS hello (roothint.Of). An agent that cannot do so gets the certificate
+// Such a machine names its root in the TLS hello (cahint.Of). An agent that cannot do so gets the certificate
 // that the plane's machines got before.
 
 // wantsOwnCertificate reports whether a client needs the certificate of the plane's own CA.
@@ -58,7 +58,7 @@ func (s *Server) settleCertificates() error {
 	case s.presented == datadir.PresentedFile && roots.Version > 0:
 		o.Log.Warn("this plane has run without --tls-cert before; if older agents have pinned its root, they cannot connect until you have started the plane once without that flag")
 	case s.presented == datadir.PresentedOwn && last != datadir.PresentedUnknown:
-		unsure, err := machinesWhere(ctx, s.store, func(r *machine.Row) bool { return !signed.HoldsOwnRoot(roots, r.Holds(wire.MaterialTrust)) })
+		unsure, err := machinesWhere(ctx, s.store, func(r *machine.Row) bool { return !signedconfig.HoldsOwnRoot(roots, r.Holds(wire.MaterialTrust)) })
 		if err != nil {
 			return err
 		}

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 )
 
 // MaxLogBytes limits the compressed size of all uploaded logs together.
@@ -29,8 +29,8 @@ type LogUpload struct {
 
 // LogUploaded is the outcome of a LogUpload.
 type LogUploaded struct {
-	Standing identity.Standing // if it is neither Current nor Next, the upload was refused
-	Stored   bool              // false if the upload matches no open request
+	Standing machinecred.Standing // if it is neither Current nor Next, the upload was refused
+	Stored   bool                 // false if the upload matches no open request
 }
 
 // Log is the log that a machine uploaded most recently.

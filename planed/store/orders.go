@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/order"
 )
 
@@ -43,12 +43,12 @@ type MachineRequest struct {
 
 // OrderOffer is the result of ClaimOrder.
 type OrderOffer struct {
-	Standing identity.Standing // if it is neither Current nor Next, the claim was refused
-	Order    *order.Order      // nil if no order can start now
-	Sealed   []byte            // the encrypted text
-	More     bool              // another order can start now, too
-	Next     time.Duration     // how long the machine should wait before it polls for orders again
-	Stops    []wire.SealedStop // if there are any, Order is nil
+	Standing machinecred.Standing // if it is neither Current nor Next, the claim was refused
+	Order    *order.Order         // nil if no order can start now
+	Sealed   []byte               // the encrypted text
+	More     bool                 // another order can start now, too
+	Next     time.Duration        // how long the machine should wait before it polls for orders again
+	Stops    []wire.SealedStop    // if there are any, Order is nil
 	Recalls  []wire.OrderRecall
 }
 
@@ -74,10 +74,10 @@ type BatchFilter struct {
 
 // OrderReported is the result of ReportOrder.
 type OrderReported struct {
-	Standing identity.Standing // if it is neither Current nor Next, the report was refused
-	Order    *order.Order      // nil if there is no such order
-	Changed  bool              // the report changed the state
-	Interval time.Duration     // the time between the checks of the machine
+	Standing machinecred.Standing // if it is neither Current nor Next, the report was refused
+	Order    *order.Order         // nil if there is no such order
+	Changed  bool                 // the report changed the state
+	Interval time.Duration        // the time between the checks of the machine
 }
 
 // OrderCounts holds the totals for unfinished orders.

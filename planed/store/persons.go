@@ -67,7 +67,7 @@ type Key struct {
 	Key         string // authorized_keys form, without comment
 	AddedAt     time.Time
 	LastUsed    time.Time // when a person last logged in with the key
-	VouchesAt   time.Time // when the key can first vouch for changes (see package vouch); zero means at once
+	VouchesAt   time.Time // when the key can first vouch for changes (see package rightschange); zero means at once
 	// AddedWith has the fingerprints of the keys that have added this one, also indirectly. Only a PersonInfo has it.
 	AddedWith []string
 }
@@ -136,7 +136,7 @@ type Persons interface {
 	// person.
 	KeyOwner(ctx context.Context, fingerprint string) (string, Key, error)
 	// ChangePerson applies a change. It changes nothing if it returns ErrNoPerson, machine.ErrNotYours, an
-	// error from package vouch or one of the errors above.
+	// error from package rightschange or one of the errors above.
 	ChangePerson(ctx context.Context, c PersonChange) (PersonChanged, error)
 }
 

@@ -41,10 +41,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // Errors that callers distinguish.
@@ -102,10 +102,10 @@ type Check struct {
 
 // Checked contains the values that the plane needs to answer a check.
 type Checked struct {
-	Standing   identity.Standing
+	Standing   machinecred.Standing
 	Generation int64 // current generation
 	Asked      machine.Asked
-	Toward     identity.Kind       // the target credential kind, if a rotation is requested
+	Toward     machinecred.Kind    // the target credential kind, if a rotation is requested
 	Versions   machine.Versions    // the versions of signed material that the machine reported
 	Orders     bool                // an order is waiting, and the machine may be able to start it
 	Interval   machine.OwnInterval // the machine's own interval, if it has one
@@ -140,7 +140,7 @@ type Certified struct {
 // Admitted is the outcome of an admission.
 type Admitted struct {
 	Row     *machine.Row
-	Outcome identity.Admission
+	Outcome machinecred.Admission
 }
 
 // Machines is the part of a store that handles machines.
@@ -152,10 +152,10 @@ type Machines interface {
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
 	// again.
 	Known(id string, by machine.Proof) bool
-	// Rotate stages the next credential. It returns an error from package identity if the rotation itself is
+	// Rotate stages the next credential. It returns an error from package machinecred if the rotation itself is
 	// refused.
 	Rotate(ctx context.Context, r Rotation) (machine.Rotated, error)
-	// Certify decides whether the machine gets a certificate. It returns an error from package identity if the
+	// Certify decides whether the machine gets a certificate. It returns an error from package machinecred if the
 	// key itself is refused.
 	Certify(ctx context.Context, c Certification) (Certified, error)
 	Admit(ctx context.Context, a machine.Admission, now time.Time) (Admitted, error)
@@ -265,9 +265,9 @@ type Login struct {
 
 // Invitation allows an unknown key to log in as a new or existing person.
 type Invitation struct {
-	Actor     string        // the inviting person, as in the audit log
-	Session   secret.Digest // digest of the inviting session; zero for a command on the host of the plane
-	Proof     vouch.Proof   // see machine.By
+	Actor     string             // the inviting person, as in the audit log
+	Session   secret.Digest      // digest of the inviting session; zero for a command on the host of the plane
+	Proof     rightschange.Proof // see machine.By
 	Digest    secret.Digest
 	Person    string
 	Role      string
@@ -295,7 +295,7 @@ type Material interface {
 	// Material authenticates a machine that fetches material, using the machine's current row. Any result other
 	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
 	// first use.
-	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error)
+	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (machinecred.Standing, error)
 	// MachineUsed and CallerUsed record that a request used the old version of a material during a rotation.
 	// MachineUsed is for authenticated machines. CallerUsed is for all other clients, which it groups by API
 	// path.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/attention"
@@ -26,7 +26,7 @@ const (
 // overviewPage is the data for the Overview page.
 type overviewPage struct {
 	store.Counts
-	Problems    []problem.Problem // of the server
+	Problems    []alertkind.Problem // of the server
 	Attention   []card
 	Stragglers  map[string][]wire.Machine // by the kind of material
 	Failed      []failureGroup
@@ -143,12 +143,12 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 	return groups
 }
 
-func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []problem.Problem, _ error) {
+func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []alertkind.Problem, _ error) {
 	if p.Server == nil {
 		return nil, nil
 	}
 	doc, err := p.Server(ctx, v.by())
-	for _, kind := range problem.Kinds {
+	for _, kind := range alertkind.Kinds {
 		all = append(all, kind.Find(&doc, p.Now())...)
 	}
 	return all, err
@@ -164,7 +164,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey atten
 			out.Stuck = concern.First
 			continue
 		}
-		c := card{Title: problem.Named(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
+		c := card{Title: alertkind.Named(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
 		if c.Machines, err = p.read(ctx, store.Selection{}, concern.First); err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
@@ -14,11 +14,11 @@ import (
 )
 
 // The standings of a machine in a release, in the sequence in which the page shows them.
-var standings = []string{standing.Failed, standing.Unhealthy, standing.Behind, standing.Ahead, standing.Frozen, standing.Current}
+var standings = []string{releasestate.Failed, releasestate.Unhealthy, releasestate.Behind, releasestate.Ahead, releasestate.Frozen, releasestate.Current}
 
 // shownRelease is a release with the machines that it selects by the plane's labels.
 type shownRelease struct {
-	standing.Release
+	releasestate.Release
 	Scope  string
 	All    int
 	Groups []standingGroup // one for each of the standings
@@ -51,13 +51,13 @@ type releaseMachine struct {
 	wire.MachinePlace
 	Has    string // the version, or ""
 	Absent bool
-	Order  *wire.OrderRecord // see standing.Machine
+	Order  *wire.OrderRecord // see releasestate.Machine
 }
 
 // newShownRelease shows the machines of the good versions, and those of a version that is being tried. "closed" is as in
 // store.Releases.
 func newShownRelease(r order.Release, closed bool) *shownRelease {
-	shown := &shownRelease{Release: standing.Release{Latest: *r.Latest.Release, Trying: !closed}, latest: newShownRing(r.Latest)}
+	shown := &shownRelease{Release: releasestate.Release{Latest: *r.Latest.Release, Trying: !closed}, latest: newShownRing(r.Latest)}
 	shown.Scope = shown.latest.Scope
 	var floor int64
 	for _, about := range r.Good {
@@ -136,13 +136,13 @@ func nameTest(words []string) func(*wire.Machine) bool {
 }
 
 // versionsFor returns the versions that select a machine, and counts it for its ring.
-func (r *shownRelease) versionsFor(m *wire.Machine) (versions standing.Release, belongs bool) {
+func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Release, belongs bool) {
 	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced || m.Admission != nil && m.Admission.Expired {
 		return versions, false
 	}
 	if i := slices.IndexFunc(r.good, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
 		r.good[i].Count++
-		versions = standing.Release{Latest: r.good[i].ReleaseMark, Good: &r.good[i].ReleaseMark}
+		versions = releasestate.Release{Latest: r.good[i].ReleaseMark, Good: &r.good[i].ReleaseMark}
 		belongs = true
 	}
 	if r.latest.selects(m) {
@@ -160,7 +160,7 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	}
 	has := m.Release(r.Latest.Name)
 	stands := versions.Of(has, orders)
-	if has.Version != "" && standing.Freezes(m.Labels, has.Name) {
+	if has.Version != "" && releasestate.Freezes(m.Labels, has.Name) {
 		stands.State = stands.WhileFrozen(has)
 	}
 	r.All++
@@ -179,8 +179,8 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 // Bar returns the parts of the release's bar. The machines that are behind, ahead or frozen are the rest.
 func (r *shownRelease) Bar() []barPart {
 	count := func(state string) int { return r.Groups[slices.Index(standings, state)].Count }
-	return inSequence([]barPart{{Class: "succeeded", Len: count(standing.Current)}, {Class: "cancelled", Len: count(standing.Unhealthy)},
-		{Class: "failed", Len: count(standing.Failed)}})
+	return inSequence([]barPart{{Class: "succeeded", Len: count(releasestate.Current)}, {Class: "cancelled", Len: count(releasestate.Unhealthy)},
+		{Class: "failed", Len: count(releasestate.Failed)}})
 }
 
 // releaseList is the data for the Releases page.

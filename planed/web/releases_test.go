@@ -10,7 +10,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"fleet.example/fleet/contrib/test/tier"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/naming"
@@ -178,12 +178,12 @@ func TestPageGroupsFrozenMachines(t *testing.T) {
 	for name, release := range map[string]string{
 		"kiosk-007": "till", // a failing health check still shows
 		"kiosk-008": "till",
-		"kiosk-009": standing.FreezeAll,
+		"kiosk-009": releasestate.FreezeAll,
 		"kiosk-010": "other",
 		"kiosk-100": "till", // it has no version to keep
 	} {
 		_, err := s.store.Edit(t.Context(), ids[name], store.Change{By: s.by["dana"], At: s.clock.Now(),
-			Label: &store.LabelChange{Set: map[string]string{standing.FreezeLabel: release}}})
+			Label: &store.LabelChange{Set: map[string]string{releasestate.FreezeLabel: release}}})
 		must(t, err)
 	}
 	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "1 unhealthy kiosk-007 v4",

@@ -47,7 +47,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
-	"fleet.example/fleet/planed/expiry"
+	"fleet.example/fleet/planed/expirywarn"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/rotation"
@@ -100,7 +100,7 @@ type Config struct {
 	// Ready reports whether this replica is up to date. It can be nil.
 	Ready func() bool
 	// Expiry finds the certificates and tokens that expire soon. It can be nil.
-	Expiry *expiry.Watch
+	Expiry *expirywarn.Watch
 	// Server returns the facts about the server itself. It can be nil.
 	Server func(context.Context, machine.By) (wire.Overview, error)
 }

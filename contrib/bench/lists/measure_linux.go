@@ -16,7 +16,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 const (
@@ -73,7 +73,7 @@ func (b *bench) showAtOnce() error {
 // other by name. Half of the machines have links.
 func (b *bench) deletions() error {
 	ctx := context.Background()
-	plane, err := operator.DirsOf(func(k string) string { return map[string]string{"HOME": b.dir}[k] }).OpenPlane("")
+	plane, err := localstate.DirsOf(func(k string) string { return map[string]string{"HOME": b.dir}[k] }).OpenPlane("")
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (b *bench) deletions() error {
 		for i, m := range machines {
 			if args = append(args, m.Name); i%2 == 0 {
 				group.Go(func() error {
-					return plane.Links().Save(ctx, operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example", Account: "ops"})
+					return plane.Links().Save(ctx, localstate.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example", Account: "ops"})
 				})
 			}
 		}

@@ -12,7 +12,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Sizes of the part "links".
@@ -71,17 +71,17 @@ const settleTime = 3100 * time.Millisecond
 // addLinks gives the computer this many links to machines that are down.
 func (c *crowd) addLinks(path string, count int) error {
 	var file struct {
-		Links map[string]operator.Link `json:"links"`
+		Links map[string]localstate.Link `json:"links"`
 	}
 	if err := durable.ReadJSON(path, &file); err != nil {
 		return err
 	}
 	var blocks strings.Builder
-	maps.DeleteFunc(file.Links, func(_ string, l operator.Link) bool { return strings.HasPrefix(l.Name, "down-") })
+	maps.DeleteFunc(file.Links, func(_ string, l localstate.Link) bool { return strings.HasPrefix(l.Name, "down-") })
 	for i := 1; i <= count; i++ {
 		name := fmt.Sprintf("down-%d", i)
 		id := wire.NewMachineID()
-		file.Links[id] = operator.Link{Machine: id, Name: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", Runtime: "/run"}
+		file.Links[id] = localstate.Link{Machine: id, Name: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", Runtime: "/run"}
 		fmt.Fprintf(&blocks, "Host %s\n  HostName 127.0.0.1\n  Port 1\n", name)
 	}
 	text, err := json.Marshal(file)

@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 const (
@@ -138,7 +138,7 @@ func (b *bench) streams(ctx context.Context, file string) error {
 // sockets and files can be reached through /proc. The agent accepts connections from root.
 type onHost struct {
 	root   string
-	link   operator.Link
+	link   localstate.Link
 	client *agentclient.Client
 }
 
@@ -147,7 +147,7 @@ func (b *bench) onHost(h *lab.Host) (*onHost, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fleet host export: %w", err)
 	}
-	var doc struct{ Links []operator.Link }
+	var doc struct{ Links []localstate.Link }
 	if err := json.Unmarshal(out, &doc); err != nil {
 		return nil, err
 	}
@@ -164,10 +164,12 @@ func (a *onHost) dial(ctx context.Context, socket string) (net.Conn, error) {
 }
 
 // Dial and Token implement agentclient.Dialer.
-func (a *onHost) Dial(ctx context.Context) (net.Conn, error) { return a.dial(ctx, place.AgentSocket) }
+func (a *onHost) Dial(ctx context.Context) (net.Conn, error) {
+	return a.dial(ctx, agentpath.AgentSocket)
+}
 
 func (a *onHost) Token(ctx context.Context, _ bool) (secret.Text, error) {
-	dial := func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, place.MintSocket) }
+	dial := func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, agentpath.MintSocket) }
 	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
 	return secret.Of(minted.Token), err
 }
@@ -326,7 +328,7 @@ func (a *onHost) end(s *agentclient.Stream) error {
 
 // a.host returns the PID that a session's session host has on the lab host.
 func (a *onHost) host(session string) (string, error) {
-	pid, err := os.ReadFile(a.root + a.link.DataDir + "/" + place.SessionsDir + "/" + session + "/lock")
+	pid, err := os.ReadFile(a.root + a.link.DataDir + "/" + agentpath.SessionsDir + "/" + session + "/lock")
 	return strings.TrimSpace(string(pid)), err
 }
 

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -184,7 +184,7 @@ func (p *Plane) Client() (*planeclient.Client, error) {
 // Login saves the person's login session where a fleet command looks for it. getenv returns the
 // environment variables of that command.
 func (p *Plane) Login(ctx context.Context, getenv func(string) string) error {
-	_, err := operator.DirsOf(getenv).SaveLogin(ctx, p.URL, p.Roots, "SHA256:swarm", wire.LoginAnswer{
+	_, err := localstate.DirsOf(getenv).SaveLogin(ctx, p.URL, p.Roots, "SHA256:swarm", wire.LoginAnswer{
 		Token: p.session.Reveal(), Person: person, Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(12 * time.Hour)}})
 	return err
 }

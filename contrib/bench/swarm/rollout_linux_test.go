@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // rollout is a swarm that takes orders, its plane, and a person with the real fleet.
@@ -64,10 +64,10 @@ func newRollout(t testing.TB, n, replicas int, interval time.Duration, run func(
 	r.ok(err)
 	t.Cleanup(r.client.Close)
 	r.ok(r.plane.Login(t.Context(), r.getenv))
-	known, err := operator.DirsOf(r.getenv).OpenPlane("")
+	known, err := localstate.DirsOf(r.getenv).OpenPlane("")
 	r.ok(err)
 	for _, m := range r.swarm.Machines {
-		r.ok(known.Machines().KeepAddress(m.ID, operator.Address{Value: m.Address().String()}))
+		r.ok(known.Machines().KeepAddress(m.ID, localstate.Address{Value: m.Address().String()}))
 	}
 	r.awaitPresent(n)
 	return r

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/tools/go/packages"
 
-	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/helpcodes"
 )
 
 var (
@@ -94,7 +94,7 @@ func TestEveryCodeIsInTheTable(t *testing.T) {
 		t.Errorf("only %d codes were found", len(missing))
 	}
 	previous := ""
-	for _, code := range catalog.Codes() {
+	for _, code := range helpcodes.Codes() {
 		if code.Name <= previous || code.Meaning == "" || code.Remedy == "" {
 			t.Errorf("the line of %s is incomplete, or not in alphabetical order", code.Name)
 		}
@@ -102,6 +102,6 @@ func TestEveryCodeIsInTheTable(t *testing.T) {
 		delete(missing, code.Name)
 	}
 	for code, place := range missing {
-		t.Errorf("%s: add %s to core/cli/catalog/codes.txt", place, code)
+		t.Errorf("%s: add %s to core/cli/helpcodes/codes.txt", place, code)
 	}
 }

@@ -1,3 +1,3 @@
-// Package catalog holds the tables of core/cli/catalog against the source code. Its tests find every code and schema
+// Package helpcodes holds the tables of core/cli/helpcodes against the source code. Its tests find every code and schema
 // that the programs use, generate the JSON Schemas from the Go types, and validate the golden files with them.
 package catalog

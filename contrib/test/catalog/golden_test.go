@@ -12,14 +12,14 @@ import (
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
-	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/helpcodes"
 )
 
 // strictSchemas compiles the output of fleet help schema. Unlike the printed schemas, these allow no unknown field.
 func strictSchemas(t *testing.T) map[string]*jsonschema.Schema {
 	all := map[string]*jsonschema.Schema{}
-	for _, schema := range catalog.Schemas() {
-		page, err := catalog.SchemaTopic().Entry(schema.Name)
+	for _, schema := range helpcodes.Schemas() {
+		page, err := helpcodes.SchemaTopic().Entry(schema.Name)
 		if err != nil {
 			t.Fatal(err)
 		}

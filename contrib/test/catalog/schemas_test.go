@@ -13,7 +13,7 @@ import (
 	"golang.org/x/tools/go/packages"
 
 	"fleet.example/fleet/contrib/test/golden"
-	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/helpcodes"
 )
 
 var isSchema = regexp.MustCompile(`^fleet\.[a-z-]+/v[0-9]+$`)
@@ -78,25 +78,25 @@ func extendedBy(t types.Type) types.Type {
 
 func TestEverySchemaIsInTheTable(t *testing.T) {
 	missing := documentsInSource(t)
-	for _, schema := range catalog.Schemas() {
+	for _, schema := range helpcodes.Schemas() {
 		delete(missing, schema.Name)
 	}
 	for name := range missing {
-		t.Errorf("add %s to core/cli/catalog/schemas.txt", name)
+		t.Errorf("add %s to core/cli/helpcodes/schemas.txt", name)
 	}
 }
 
 func TestShapesMatchGoTypes(t *testing.T) {
 	documents := documentsInSource(t)
 	s := &shaper{t: t}
-	for _, schema := range catalog.Schemas() {
+	for _, schema := range helpcodes.Schemas() {
 		if schema.AboutMachine {
 			s.aboutMachine = append(s.aboutMachine, documents[schema.Name]...)
 		}
 	}
 	var lines []string
-	for _, schema := range catalog.Schemas() {
-		var shape *catalog.Shape
+	for _, schema := range helpcodes.Schemas() {
+		var shape *helpcodes.Shape
 		for _, document := range documents[schema.Name] {
 			shape = union(shape, s.of(document, true))
 		}
@@ -105,9 +105,9 @@ func TestShapesMatchGoTypes(t *testing.T) {
 			continue
 		}
 		if shape.Properties == nil { // the document is a map
-			shape.Properties = map[string]*catalog.Shape{}
+			shape.Properties = map[string]*helpcodes.Shape{}
 		}
-		shape.Properties["schema"] = &catalog.Shape{Const: schema.Name}
+		shape.Properties["schema"] = &helpcodes.Shape{Const: schema.Name}
 		shape.Required = slices.DeleteFunc(shape.Required, func(name string) bool { return name == "schema" }) // the items of a list lack it
 		text, err := json.Marshal(shape)
 		if err != nil {
@@ -115,7 +115,7 @@ func TestShapesMatchGoTypes(t *testing.T) {
 		}
 		lines = append(lines, fmt.Sprintf("%q: %s", schema.Name, text))
 	}
-	const file = root + "/core/cli/catalog/shapes.json"
+	const file = root + "/core/cli/helpcodes/shapes.json"
 	want := "{\n" + strings.Join(lines, ",\n") + "\n}\n"
 	golden.File(t, file, want)
 }

@@ -8,30 +8,30 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/helpcodes"
 )
 
 // shaper turns Go types into JSON Schema, by the rules of encoding/json.
 type shaper struct {
 	t            *testing.T
-	aboutMachine []types.Type // the types that fleet prints with view.About
+	aboutMachine []types.Type // the types that fleet prints with phrase.About
 	open         []types.Type // the types whose shapes are being made
 }
 
-func shapeOf(kinds ...string) *catalog.Shape { return &catalog.Shape{Types: kinds} }
+func shapeOf(kinds ...string) *helpcodes.Shape { return &helpcodes.Shape{Types: kinds} }
 
-func base64Shape() *catalog.Shape {
-	return &catalog.Shape{Types: []string{"string"}, Encoding: "base64"}
+func base64Shape() *helpcodes.Shape {
+	return &helpcodes.Shape{Types: []string{"string"}, Encoding: "base64"}
 }
 
 // ownEncoding returns the shape of a type that encodes itself, or nil for another type.
-func (s *shaper) ownEncoding(t types.Type) *catalog.Shape {
+func (s *shaper) ownEncoding(t types.Type) *helpcodes.Shape {
 	has := func(method string) bool { return types.NewMethodSet(types.NewPointer(t)).Lookup(nil, method) != nil }
 	switch name := types.TypeString(types.Unalias(t), (*types.Package).Name); {
 	case slices.Contains([]string{"time.Time", "wire.Time", "wire.HashedTime"}, name):
-		return &catalog.Shape{Types: []string{"string"}, Format: "date-time"}
+		return &helpcodes.Shape{Types: []string{"string"}, Format: "date-time"}
 	case slices.Contains([]string{"wire.Exact", "wire.Bytes", "orderspec.FileName"}, name):
-		return &catalog.Shape{Types: []string{"string", "object"}, Properties: map[string]*catalog.Shape{"b64": base64Shape()}}
+		return &helpcodes.Shape{Types: []string{"string", "object"}, Properties: map[string]*helpcodes.Shape{"b64": base64Shape()}}
 	case name == "json.RawMessage":
 		return shapeOf()
 	case name == "wire.TimeText", has("MarshalText"):
@@ -43,11 +43,11 @@ func (s *shaper) ownEncoding(t types.Type) *catalog.Shape {
 }
 
 // of returns the shape of a value. "omitted" means that nil is left out, and so never appears as null.
-func (s *shaper) of(t types.Type, omitted bool) *catalog.Shape {
+func (s *shaper) of(t types.Type, omitted bool) *helpcodes.Shape {
 	if own := s.ownEncoding(t); own != nil {
 		return own
 	}
-	var shape *catalog.Shape
+	var shape *helpcodes.Shape
 	switch u := t.Underlying().(type) {
 	case *types.Basic:
 		kinds := map[types.BasicInfo]string{types.IsBoolean: "boolean", types.IsInteger: "integer", types.IsFloat: "number", types.IsString: "string"}
@@ -55,13 +55,13 @@ func (s *shaper) of(t types.Type, omitted bool) *catalog.Shape {
 	case *types.Struct:
 		return s.ofStruct(t)
 	case *types.Array:
-		return &catalog.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
+		return &helpcodes.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
 	case *types.Pointer:
 		shape = s.of(u.Elem(), true)
 	case *types.Map:
-		shape = &catalog.Shape{Types: []string{"object"}, Values: s.of(u.Elem(), false)}
+		shape = &helpcodes.Shape{Types: []string{"object"}, Values: s.of(u.Elem(), false)}
 	case *types.Slice:
-		shape = &catalog.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
+		shape = &helpcodes.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
 		if types.Identical(u.Elem(), types.Typ[types.Byte]) {
 			shape = base64Shape()
 		}
@@ -74,14 +74,14 @@ func (s *shaper) of(t types.Type, omitted bool) *catalog.Shape {
 	return shape
 }
 
-func (s *shaper) ofStruct(t types.Type) *catalog.Shape {
+func (s *shaper) ofStruct(t types.Type) *helpcodes.Shape {
 	shape := shapeOf("object")
 	if slices.Contains(s.open, t) {
 		return shape // the type contains itself
 	}
 	s.open = append(s.open, t)
 	defer func() { s.open = s.open[:len(s.open)-1] }()
-	shape.Properties = map[string]*catalog.Shape{}
+	shape.Properties = map[string]*helpcodes.Shape{}
 	if slices.Contains(s.aboutMachine, t) {
 		shape.Properties["machine_id"] = shapeOf("string")
 		shape.Properties["machine_name"] = shapeOf("string")
@@ -107,7 +107,7 @@ func (s *shaper) ofStruct(t types.Type) *catalog.Shape {
 	return shape
 }
 
-func (s *shaper) embed(outer *catalog.Shape, t types.Type) {
+func (s *shaper) embed(outer *helpcodes.Shape, t types.Type) {
 	inner := s.of(t, true)
 	for name, field := range inner.Properties {
 		outer.Properties[name] = cmp.Or(outer.Properties[name], field)
@@ -118,7 +118,7 @@ func (s *shaper) embed(outer *catalog.Shape, t types.Type) {
 }
 
 // union changes a so that it also accepts the values of b, and returns it. Either can be nil.
-func union(a, b *catalog.Shape) *catalog.Shape {
+func union(a, b *helpcodes.Shape) *helpcodes.Shape {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}

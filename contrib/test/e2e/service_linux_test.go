@@ -33,7 +33,7 @@ func (w *world) hardenedPlane(unit string, files map[string]string) *lab.Host {
 useradd --system --home-dir /var/lib/fleet --shell /usr/sbin/nologin fleet
 install -d -o fleet -g fleet -m 700 /var/lib/fleet /etc/planed /var/backups/fleet
 runuser -u fleet -- planed init --data /var/lib/fleet --url %s --owner dana
-runuser -u fleet -- planed gate new /etc/planed/gate
+runuser -u fleet -- planed gate new /etc/planed/gatetoken
 mkdir -p /etc/systemd/system/planed.service.d
 cat >/etc/systemd/system/planed.service.d/override.conf <<'END'
 [Service]
@@ -58,7 +58,7 @@ systemctl enable --now planed || { systemctl status planed; journalctl -u planed
 func TestPlaneWorksAsHardenedService(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	h := w.hardenedPlane(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gate
+	h := w.hardenedPlane(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gatetoken
 WatchdogSec=15`, map[string]string{})
 	w.sh(h, "root", `set -e
 systemctl reload planed
@@ -100,7 +100,7 @@ StartLimitIntervalSec=0
 Restart=no
 StandardError=truncate:/run/planed.err
 ExecStart=
-ExecStart=/usr/bin/planed serve --data /var/lib/fleet --gate-token-file /etc/planed/gate %s
+ExecStart=/usr/bin/planed serve --data /var/lib/fleet --gate-token-file /etc/planed/gatetoken %s
 %s
 END
 systemctl daemon-reload

@@ -26,8 +26,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Agents simulates the agents of all machines that have a link. The agent of db-9 is down.
@@ -48,7 +48,7 @@ func NewAgents(t *testing.T) *Agents {
 		a.Machines = append(a.Machines, m)
 	}
 	for _, m := range a.Machines {
-		if err := a.State().Links().Save(t.Context(), operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example"}); err != nil {
+		if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example"}); err != nil {
 			t.Fatal(err)
 		}
 	}

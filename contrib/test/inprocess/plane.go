@@ -14,7 +14,7 @@ import (
 
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Plane is a plane with fixed data, and a computer that is logged in there.
@@ -110,10 +110,10 @@ func NewPlane(t *testing.T) *Plane {
 func (p *Plane) Getenv(k string) string { return map[string]string{"HOME": p.Home}[k] }
 
 // Dirs returns the directories of the computer.
-func (p *Plane) Dirs() operator.Dirs { return operator.DirsOf(p.Getenv) }
+func (p *Plane) Dirs() localstate.Dirs { return localstate.DirsOf(p.Getenv) }
 
 // State returns what the computer keeps about the plane.
-func (p *Plane) State() *operator.Plane {
+func (p *Plane) State() *localstate.Plane {
 	p.t.Helper()
 	k, err := p.Dirs().OpenPlane("")
 	if err != nil {

@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/helpcodes"
 )
 
 func TestCatalogNamesOnlyRealCommands(t *testing.T) {
 	var text strings.Builder
-	for _, code := range catalog.Codes() {
+	for _, code := range helpcodes.Codes() {
 		text.WriteString(code.Remedy)
 	}
-	for _, schema := range catalog.Schemas() {
+	for _, schema := range helpcodes.Schemas() {
 		text.WriteString(schema.Summary)
 	}
 	for _, quoted := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text.String(), -1) {

@@ -14,7 +14,7 @@ var unreachable = []struct {
 	{"core/workstation/...", []string{"core/command"}},
 	{"core/install/...", []string{"core/workstation"}},
 	{"core/ssh/...", []string{"core/depot"}},
-	{"core/workstation/release/planner", []string{"core/client/planeclient", "core/workstation/operator", "core/workstation/release/storage"}},
+	{"core/workstation/release/planner", []string{"core/client/planeclient", "core/workstation/localstate", "core/workstation/release/storage"}},
 	{"core/workstation/release/storage", []string{"core/workstation/release/planner"}},
 }
 

@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
 )
@@ -64,7 +64,7 @@ func (s dyingStore) Steer(ctx context.Context, kind string, session secret.Diges
 // dyingGate is a gate that can simulate a crash of the engine before and after each step. In
 // Erase, the crash can also happen between the changes to the two files.
 type dyingGate struct {
-	gate.Material
+	gatetoken.Material
 	m    *mortal
 	file string
 }
@@ -110,10 +110,10 @@ var gatePolicy = machine.Policy{Interval: 30 * time.Second}
 // openGate opens the gate and its rotation engine, as planed does when it starts.
 func (p *plane) openGate() error {
 	p.mortal = mortal{}
-	p.gate = gate.New(p.gateFile, "")
+	p.gate = gatetoken.New(p.gateFile, "")
 	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
 		Log: hclog.NewNullLogger(), Now: time.Now,
-		Material: dyingGate{gate.Material{Gate: p.gate, Present: func(ctx context.Context, v string) (bool, error) {
+		Material: dyingGate{gatetoken.Material{Gate: p.gate, Present: func(ctx context.Context, v string) (bool, error) {
 			p.mu.Lock()
 			h := p.handler
 			p.mu.Unlock()

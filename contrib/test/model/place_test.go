@@ -28,7 +28,7 @@ import (
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/signedconfig"
 )
 
 // dana is the person who signs the plane's URL. The plane never gets her private key.
@@ -50,7 +50,7 @@ func hostOf(url string) string { return strings.TrimPrefix(url, "https://") }
 
 // dyingPlace simulates a crash of the rotation engine before and after each step.
 type dyingPlace struct {
-	*signed.URL
+	*signedconfig.URL
 	m *mortal
 }
 
@@ -87,7 +87,7 @@ func (p *plane) openPlace() error {
 	if err != nil {
 		return err
 	}
-	p.place = signed.NewURL(p.dir, file, p.store)
+	p.place = signedconfig.NewURL(p.dir, file, p.store)
 	p.place.Present = func(ctx context.Context, host string) (bool, error) {
 		p.mu.Lock()
 		h := p.handler
@@ -146,7 +146,7 @@ func (g *moveRun) sign(version int64, url string) *rotation.Signing {
 	g.must(err)
 	sig, err := artifact.Sign(b, dana, wire.NamespaceMaterial)
 	g.must(err)
-	_, s, err := signed.Read(wire.MaterialURL, rotation.Signed{Statement: string(b), Signature: string(sig)})
+	_, s, err := signedconfig.Read(wire.MaterialURL, rotation.Signed{Statement: string(b), Signature: string(sig)})
 	g.must(err)
 	return &s
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/planed/api"
-	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store/bolt"
 )
 
@@ -39,13 +39,13 @@ type plane struct {
 	// gateFile and gate are set if the plane requires a gate token (gate_test.go). engine and mortal
 	// are set in all tests of rotations.
 	gateFile string
-	gate     *gate.Gate
+	gate     *gatetoken.Gate
 	engine   *rotation.Engine
 	mortal   mortal
 
 	// moves and place are set in tests that change the plane's URL (place_test.go).
 	moves bool
-	place *signed.URL
+	place *signedconfig.URL
 }
 
 func newPlane(dir string) (*plane, error) {
@@ -55,7 +55,7 @@ func newPlane(dir string) (*plane, error) {
 
 func newGatedPlane(dir string) (*plane, error) {
 	p := &plane{dir: dir, gateFile: filepath.Join(dir, "gate")}
-	if err := gate.Make(p.gateFile, 1); err != nil {
+	if err := gatetoken.Make(p.gateFile, 1); err != nil {
 		return nil, err
 	}
 	return p, p.open(true)

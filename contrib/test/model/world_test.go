@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -285,7 +285,7 @@ func (w *world) install(b *box, crash int) error {
 	if b.id != did.Row.ID {
 		b.id, b.most = did.Row.ID, 2 // the machine replaces its first secret by itself, which adds a generation
 	}
-	if did.Outcome == identity.Living {
+	if did.Outcome == machinecred.Living {
 		return nil // the machine keeps its credential
 	}
 	w.learn(b.id, did.Row.Credential.Generation, s)
@@ -373,7 +373,7 @@ func accepted(r *machine.Row, image map[string]*inode) bool {
 			continue
 		}
 		switch r.Credential.Judge(secret.Of(f.Secret).Digest()) {
-		case identity.Current, identity.Next:
+		case machinecred.Current, machinecred.Next:
 			return true
 		}
 	}
@@ -399,7 +399,7 @@ func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 		for d, k := range of {
 			// Also return a secret of the current generation if the plane does not know that secret. The plane has
 			// never accepted it, and must not accept it now.
-			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.Judge(d) == identity.Unknown {
+			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.Judge(d) == machinecred.Unknown {
 				out[id] = append(out[id], k)
 			}
 		}

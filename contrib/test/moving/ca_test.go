@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
 )
@@ -72,7 +72,7 @@ func (w *world) fleetTrusts(root string) {
 		}
 		return value
 	}
-	plane, err := operator.DirsOf(getenv).OpenPlane("")
+	plane, err := localstate.DirsOf(getenv).OpenPlane("")
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // ask sends a request about an order to the plane, as the person who is logged in. It returns the order
@@ -34,7 +34,7 @@ func (w *world) ask(method, path string, body any) (o wire.OrderRecord, err erro
 		}
 		return ""
 	}
-	p, err := operator.DirsOf(getenv).OpenPlane("")
+	p, err := localstate.DirsOf(getenv).OpenPlane("")
 	if err != nil {
 		return o, err
 	}

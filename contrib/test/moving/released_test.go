@@ -15,7 +15,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // TestMTLSWorksWithReleasedPrograms changes a machine to mutual TLS and back, once with the released
@@ -93,7 +93,7 @@ func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
 			ids = append(ids, path.Base(j.path))
 		}
 		// Only the journal keeps a plane from running a finished order again.
-		journal := readFile(t, a.data+"/"+place.OrdersFile)
+		journal := readFile(t, a.data+"/"+agentpath.OrdersFile)
 		for _, id := range ids {
 			if !strings.Contains(journal, "/"+id+`"`) {
 				t.Errorf("%s: the journal has lost the order %s", step.name, id)

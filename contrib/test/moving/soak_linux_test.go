@@ -13,7 +13,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // BenchmarkSoak compares machines in a soak with machines at rest: the bytes that reach their disks, and their IP bytes.
@@ -36,7 +36,7 @@ func BenchmarkSoak(b *testing.B) {
 		s.written = mountDisk(b, s.root+"/box")
 		box := s.addressedAgent("box")
 		for _, check := range []string{"disk", "till"} {
-			if err := programs.WriteExecutable(box.data+"/"+place.ChecksDir+"/"+check, []byte("#!/bin/sh\necho fine\n")); err != nil {
+			if err := programs.WriteExecutable(box.data+"/"+agentpath.ChecksDir+"/"+check, []byte("#!/bin/sh\necho fine\n")); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -28,7 +28,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 var bin string
@@ -246,7 +246,7 @@ func (w *world) show(name string) (m wire.Machine) {
 // without SSH.
 func (w *world) client() *planeclient.Client {
 	w.t.Helper()
-	p, err := operator.DirsOf(func(k string) string {
+	p, err := localstate.DirsOf(func(k string) string {
 		for _, e := range w.env {
 			if v, ok := strings.CutPrefix(e, k+"="); ok {
 				return v

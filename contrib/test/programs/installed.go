@@ -7,19 +7,19 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/clipath"
 )
 
-// emptySystem is a value of workstation.SystemRoot below which nothing is installed.
+// emptySystem is a value of clipath.SystemRoot below which nothing is installed.
 const emptySystem = "/nonexistent"
 
 // IgnoreInstalled makes the code in this test program ignore /etc/fleet, /usr/lib/fleet and /usr/libexec/fleet. Call
 // it before the first test starts.
-func IgnoreInstalled() { workstation.SystemRoot = emptySystem }
+func IgnoreInstalled() { clipath.SystemRoot = emptySystem }
 
 // withEmptySystem extends the flags of go build so that they do for a program what IgnoreInstalled does for a test.
 func withEmptySystem(flags []string) []string {
-	const set = "-X fleet.example/fleet/core/system/place/workstation.SystemRoot=" + emptySystem
+	const set = "-X fleet.example/fleet/core/system/agentpath/workstation.SystemRoot=" + emptySystem
 	flags = slices.Clone(flags)
 	at := slices.Index(flags, "-ldflags")
 	if at < 0 {

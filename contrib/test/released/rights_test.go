@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
 )
@@ -91,7 +91,7 @@ func (w *workstation) age(fingerprint string) {
 	if _, err := st.Login(w.t.Context(), l); err != nil {
 		w.t.Fatal(err)
 	}
-	dirs := operator.DirsOf(w.getenv)
+	dirs := localstate.DirsOf(w.getenv)
 	p, err := dirs.OpenPlane("")
 	if err != nil {
 		w.t.Fatal(err)

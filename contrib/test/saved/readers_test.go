@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/planed/audit"
 )
 
@@ -36,7 +36,7 @@ func TestRevocationInFirstLineOfKnownHosts(t *testing.T) {
 
 func TestToken(t *testing.T) {
 	Files(t, "ft_secret\n", func(t *testing.T, path string) {
-		if token, err := operator.TokenFile(path); token.Reveal() != "ft_secret" {
+		if token, err := localstate.TokenFile(path); token.Reveal() != "ft_secret" {
 			t.Errorf("%q, %v", token.Reveal(), err)
 		}
 	})

@@ -15,17 +15,17 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/outputupload"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/signers"
-	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // boot is one run of a device's agent. It connects the agent's packages as agent.Agent does, which needs sockets,
@@ -41,7 +41,7 @@ type boot struct {
 	runner   *order.Runner
 	releases *release.Keeper
 	health   *health.Keeper
-	uploads  *upload.Uploader
+	uploads  *outputupload.Uploader
 
 	readingSigners sync.Mutex
 	signers        atomic.Pointer[wire.CheckBody] // has only the fields about signers
@@ -65,13 +65,13 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		}}
 	b.loop.Init()
 	never := func() bool { return false }
-	b.health = &health.Keeper{Dir: b.path(place.ChecksDir), Note: b.path(place.FailingChecksFile), Others: b.releaseChecks,
+	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), Note: b.path(agentpath.FailingChecksFile), Others: b.releaseChecks,
 		Paused: never, Changed: b.loop.Kick, Log: noLog}
 	b.health.Init()
-	b.uploads = &upload.Uploader{Sessions: b, Paused: never, Key: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
-		Dial: func(grant *wire.DepotGrant) upload.Storage { return depot.NewWriter(grant, depot.Route{}) }}
+	b.uploads = &outputupload.Uploader{Sessions: b, Paused: never, Key: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
+		Dial: func(grant *wire.DepotGrant) outputupload.Storage { return depot.NewWriter(grant, depot.Route{}) }}
 	b.uploads.Init()
-	b.releases = &release.Keeper{File: b.path(place.ReleasesFile), Dir: b.path(place.ReleaseChecksDir), Changed: b.reportSoon}
+	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), Dir: b.path(agentpath.ReleaseChecksDir), Changed: b.reportSoon}
 	b.settleReleases()
 	b.readSigners()
 	b.continueSessions()
@@ -87,7 +87,7 @@ func (d *device) path(name string) string { return filepath.Join(d.data, name) }
 func (d *device) readableSigners() ([]wire.Signer, error) { return signers.Readable(d.data) }
 
 func (b *boot) openOrders() error {
-	journal, _, err := order.Open(order.Disk(b.path(place.OrdersFile)))
+	journal, _, err := order.Open(order.Disk(b.path(agentpath.OrdersFile)))
 	if err != nil {
 		return err
 	}

@@ -17,10 +17,10 @@ import (
 
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/outputupload"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/signers"
-	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
@@ -84,7 +84,7 @@ func (b *boot) startSession(id string, s *session, begin func() error) error {
 		return err
 	}
 	b.noteTrouble(os.Mkdir(s.dir, 0o700))
-	if ticket := upload.TicketFor(s.order); ticket != nil {
+	if ticket := outputupload.TicketFor(s.order); ticket != nil {
 		b.noteTrouble(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
 	}
 	b.locked(func() { b.sessions[id] = s })
@@ -256,10 +256,10 @@ func (s *session) hangs() bool { return s.order.Argv[0] == "hang" }
 // Idle implements order.Sessions. No order of the story runs alone.
 func (*boot) Idle() bool { return true }
 
-// Finished implements upload.Sessions.
+// Finished implements outputupload.Sessions.
 func (d *device) Finished(id string) bool { return d.outcome(id).State != wire.SessionRunning }
 
-// Uploads implements upload.Sessions.
+// Uploads implements outputupload.Sessions.
 func (d *device) Uploads() map[string]string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 var checksSpec = fanout.Spec{Does: "show its health checks", ReadsOnly: true, Linked: true}
@@ -78,7 +78,7 @@ func printChecks(one *fanout.One, doc wire.HealthChecks) {
 // orByOrder adds to an error the way that needs no connection to the machine.
 func orByOrder(err error, machine string) error {
 	f := fault.Of(err)
-	if err == nil || f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted || f.Hint == operator.LimitedKeyHint {
+	if err == nil || f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted || f.Hint == localstate.LimitedKeyHint {
 		return err
 	}
 	order := command.Quote("fleet", "run", machine, "--", "sh", "-c", `"$FLEET_AGENTD" health`)

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type drainOptions struct {
@@ -70,9 +70,9 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		s, err := a.Status(ctx)
 		switch {
 		case err == nil && s.Sessions > 0:
-			busy = view.Count(s.Sessions, "session still runs", "sessions still run")
+			busy = phrase.Count(s.Sessions, "session still runs", "sessions still run")
 		case err == nil && s.Workspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
-			busy = view.Count(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
+			busy = phrase.Count(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
 			return s, nil
 		case ctx.Err() == nil && !reach.Unreachable(err):

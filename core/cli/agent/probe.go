@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type probeOptions struct {
@@ -115,7 +115,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration
 
 func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
-	return fanout.Outcome{Document: doc, Words: view.Clean(view.ReadinessWords(r)), Show: func(c *command.Call) error {
+	return fanout.Outcome{Document: doc, Words: phrase.Clean(phrase.ReadinessWords(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
 		termtable.PrintBlockers(w, one.Label(), one.Call.Factory.HostOf(one.ID), r.Blockers)

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 var rollbackSpec = fanout.Spec{Does: "roll back", Linked: true}
@@ -56,7 +56,7 @@ func (r rollback) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome,
 	return r.installer.Do(ctx, one, "rolled back", rollBack)
 }
 
-func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	return in.Rollback(ctx, link)
 }
 

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // listing starts a fake plane that does nothing but list three machines. The first two have a link.
@@ -42,14 +42,14 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 	}))
 	t.Cleanup(ts.Close)
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ts.Certificate().Raw})
-	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), ts.URL, string(roots), "SHA256:abc", wire.LoginAnswer{
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), ts.URL, string(roots), "SHA256:abc", wire.LoginAnswer{
 		Token: "fs_session", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range rows[:2] {
 		// This host does not exist, so a connection would fail the test.
-		if err := p.Links().Save(t.Context(), operator.Link{Machine: m.ID, Name: m.Name, Host: "nobody@host.invalid"}); err != nil {
+		if err := p.Links().Save(t.Context(), localstate.Link{Machine: m.ID, Name: m.Name, Host: "nobody@host.invalid"}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // This file has what stop, start, restart, drain and undrain share.
@@ -48,7 +48,7 @@ func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change
 // stateWords describes the state of an agent.
 func stateWords(s *wire.AgentStatus) string {
 	if s.Draining {
-		return fmt.Sprintf("draining, %s", view.Count(s.Sessions, "session runs", "sessions run"))
+		return fmt.Sprintf("draining, %s", phrase.Count(s.Sessions, "session runs", "sessions run"))
 	}
 	return s.State
 }

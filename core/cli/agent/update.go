@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type updateOptions struct {
@@ -103,7 +103,7 @@ func (opts *updateOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	return opts.orOrder.Run(ctx, c, sel, &updatePlan{opts: opts, env: e, installer: installer})
 }
 
-func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+func (opts *updateOptions) update(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	in.StayUp = opts.stayUp
 	in.Losses = opts.losses
 	if !opts.wait {

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -96,7 +96,7 @@ func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	archive, err := compose.Save(art, cache)
+	archive, err := addplugins.Save(art, cache)
 	if err == nil {
 		p.saved[art.ID] = archive
 	}

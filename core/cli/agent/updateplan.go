@@ -10,17 +10,17 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // versionStep says from which version to which an update takes a machine.
 type versionStep struct {
 	from artifact.Contents // as the machine reported it to the plane
-	to   compose.Recipe
+	to   addplugins.Recipe
 }
 
 func (s versionStep) downgrades() bool { return artifact.Newer(s.from.Version, s.to.Version) }
@@ -34,7 +34,7 @@ type updatePlan struct {
 	installer *agentmaint.Installer
 
 	agents    map[string]wire.MachineAgent // by machine ID
-	artifacts *compose.Composer
+	artifacts *addplugins.Composer
 	saved     map[string]string // the archives that were saved for orders, by content hash
 }
 
@@ -131,7 +131,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	if len(older) > namedDowngrades {
 		named += ", …"
 	}
-	c.Notef("this takes %s to an older version: %s", view.Count(len(older), "machine", "machines"), named)
+	c.Notef("this takes %s to an older version: %s", phrase.Count(len(older), "machine", "machines"), named)
 	if p.opts.yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -100,7 +100,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err := opts.addArtifact(e, &b); err != nil {
 		return err
 	}
-	if b.Pin, err = operator.CurrentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
+	if b.Pin, err = localstate.CurrentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
 		return err
 	}
 	mode := os.FileMode(0o644)
@@ -109,7 +109,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
 			return err
 		}
-		if err := p.Admissions().KeepImageBuild(opts.image, operator.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
+		if err := p.Admissions().KeepImageBuild(opts.image, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
 			return err
 		}
 	}
@@ -117,7 +117,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err != nil {
 		return err
 	}
-	replaces := operator.Exists(out)
+	replaces := localstate.Exists(out)
 	if err := durable.WriteFile(out, content, mode); err != nil {
 		return fmt.Errorf("cannot write the bundle: %w", err)
 	}
@@ -158,7 +158,7 @@ func (opts *bundleOptions) addArtifact(e *installenv.Env, b *artifact.Bundle) er
 }
 
 // bundleSigners returns the keys in --signers, or else the key with which the person logged in.
-func bundleSigners(c *command.Call, file string, p *operator.Plane) ([]wire.Signer, error) {
+func bundleSigners(c *command.Call, file string, p *localstate.Plane) ([]wire.Signer, error) {
 	if file != "" {
 		return keyring.ReadSigners(c, file)
 	}

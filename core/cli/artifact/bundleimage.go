@@ -13,11 +13,11 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
-func (opts *bundleOptions) checkImage(p *operator.Plane) error {
+func (opts *bundleOptions) checkImage(p *localstate.Plane) error {
 	switch {
 	case opts.image == "":
 		return nil
@@ -30,7 +30,7 @@ func (opts *bundleOptions) checkImage(p *operator.Plane) error {
 }
 
 // addImage puts the secrets of a new image into a bundle, and records the image for the team.
-func addImage(ctx context.Context, c *factory.Call, p *operator.Plane, name string, b *artifact.Bundle) error {
+func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name string, b *artifact.Bundle) error {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err

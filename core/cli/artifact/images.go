@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -45,7 +45,7 @@ func runImages(ctx context.Context, c *factory.Call) error {
 	return showImages(ctx, c, p)
 }
 
-func showImages(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	images, err := team.Images(ctx, factory.TeamSession(c, p, ""))
 	if err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 func retireCommand() *command.Command {
@@ -47,10 +47,10 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 			planeErr, command.Quote("fleet", "image", "retire", name))
 	}
 	if ended > 0 {
-		c.Notef("ended %s at the plane", view.Count(ended, "join token", "join tokens"))
+		c.Notef("ended %s at the plane", phrase.Count(ended, "join token", "join tokens"))
 	}
 	if retired > 0 {
-		c.Notef("retired %s in %s%s", view.Count(retired, "image", "images"), p.Team().Dir, team.WithGit(p.Team(), "; commit that for your team"))
+		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir, team.WithGit(p.Team(), "; commit that for your team"))
 	}
 	return showImages(ctx, c, p)
 }

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type auditOptions struct {
@@ -125,7 +125,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 			detail[key] = printable.Timestamp(value, time.Local)
 		}
 		g.Add(termtable.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
-			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(detail))...)
+			strings.TrimPrefix(show(e.Subject), machinePrefix), phrase.Pairs(detail))...)
 	}
 	return g
 }

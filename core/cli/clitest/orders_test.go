@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // cmdOrder is the script command `order MACHINE ID [CONTENT]`. It submits an order as the person
@@ -77,7 +77,7 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(context.Context) error {
 		p := current(ts)
-		state, err := operator.DirsOf(ts.Getenv).OpenPlane(p.url)
+		state, err := localstate.DirsOf(ts.Getenv).OpenPlane(p.url)
 		if err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 				return err
 			}
 			address := order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: key.Recipient()}
-			if err := state.Machines().KeepAddress(p.machines[name].id, operator.Address{Name: name, Value: address.String()}); err != nil {
+			if err := state.Machines().KeepAddress(p.machines[name].id, localstate.Address{Name: name, Value: address.String()}); err != nil {
 				return err
 			}
 		}

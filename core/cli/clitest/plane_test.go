@@ -25,7 +25,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // plane is a running planed with its own data directory, and a person's login session. Its
@@ -177,7 +177,7 @@ func (p *plane) login(ctx context.Context, invite string) error {
 
 // save stores the login session for fleet.
 func (p *plane) save(ctx context.Context, getenv func(string) string) error {
-	_, err := operator.DirsOf(getenv).SaveLogin(ctx, p.url, p.roots, "SHA256:test", wire.LoginAnswer{
+	_, err := localstate.DirsOf(getenv).SaveLogin(ctx, p.url, p.roots, "SHA256:test", wire.LoginAnswer{
 		Token: p.token.Reveal(), Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	return err
 }
@@ -197,11 +197,11 @@ func (p *plane) admit(ctx context.Context, name string, labels map[string]string
 
 // link records an SSH destination for the machine, as an install does.
 func (p *plane) link(ctx context.Context, getenv func(string) string, name, host string) error {
-	st, err := operator.DirsOf(getenv).OpenPlane(p.url)
+	st, err := localstate.DirsOf(getenv).OpenPlane(p.url)
 	if err != nil {
 		return err
 	}
-	return st.Links().Save(ctx, operator.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", Manager: "systemd",
+	return st.Links().Save(ctx, localstate.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", Manager: "systemd",
 		Last: "ok", At: wire.TimeTextOf(time.Now())})
 }
 

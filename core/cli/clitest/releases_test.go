@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // kiosk has what a machine needs to read the orders of releases, and to sign their results. It runs nothing.
@@ -112,11 +112,11 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	}
 	k.address = order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: k.orderKey.Recipient()}
 	p.machines[name].kiosk = k
-	state, err := operator.DirsOf(getenv).OpenPlane(p.url)
+	state, err := localstate.DirsOf(getenv).OpenPlane(p.url)
 	if err != nil {
 		return err
 	}
-	return errors.Join(state.Machines().KeepAddress(id, operator.Address{Name: name, Value: k.address.String()}), state.Machines().KeepKey(id, k.signing.Public()),
+	return errors.Join(state.Machines().KeepAddress(id, localstate.Address{Name: name, Value: k.address.String()}), state.Machines().KeepKey(id, k.signing.Public()),
 		p.check(ctx, name, k.checkBody()))
 }
 

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -25,10 +25,10 @@ import (
 func BenchmarkTeamInDepot(b *testing.B) {
 	dir := b.TempDir()
 	fleet := teamWithReleases(b, dir, 0, 0)
-	dirs := operator.DirsOf(func(name string) string { return map[string]string{"HOME": dir + "/home"}[name] })
+	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": dir + "/home"}[name] })
 	v := orPanic(dirs.TeamAt(dir + "/team"))
 	state := orPanic(dirs.TeamState(v.List.Team))
-	outbox := teamdir.Outbox(filepath.Join(state, operator.TeamOutboxDir))
+	outbox := teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 	key := benchKey{orPanic(ssh.ParsePrivateKey(orPanic(os.ReadFile(dir + "/key"))))}
 	growTeam(teamdir.Writer{Accepted: orPanic(teamdir.Read(v.Dir, teamdir.Unconfirmed(v.ListDigest))), Key: key, Writing: outbox.Add})
 	fleet("team", "save")
@@ -40,7 +40,7 @@ func BenchmarkTeamInDepot(b *testing.B) {
 			for range 25 {
 				start := time.Now()
 				remote := depot.BuiltIn{Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}), Pass: orPanic(dirs.TeamPass(v.List.Team, nil))}
-				mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, operator.TeamLedgerFile), Outbox: outbox, Remote: remote}
+				mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outbox, Remote: remote}
 				if !orPanic(mirror.IsCurrent(b.Context(), v)) {
 					b.Fatal("the directory is not current")
 				}

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // namesPerson reports whether the argument NAME of a command is a person who exists.
@@ -19,7 +19,7 @@ func namesPerson(command string) bool {
 }
 
 // atPlane calls ask() with a client that has little time. It does nothing without a login.
-func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *operator.Plane, *planeclient.Client)) {
+func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *localstate.Plane, *planeclient.Client)) {
 	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return
@@ -31,7 +31,7 @@ func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *op
 
 // completeOrders returns the IDs of the recent batches. Those of colleagues begin with the submitter.
 func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candidate) {
-	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
+	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		batches, _ := client.Batches(ctx, "")
 		for _, b := range batches {
 			word := b.ID
@@ -45,7 +45,7 @@ func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candi
 }
 
 // keyHolders returns the names of the people at the plane and in the team, by the fingerprints of their keys.
-func keyHolders(ctx context.Context, p *operator.Plane, client *planeclient.Client) map[string]string {
+func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Client) map[string]string {
 	holders := map[string]string{}
 	list, _ := client.Persons(ctx)
 	for _, person := range list.Persons {
@@ -64,7 +64,7 @@ func keyHolders(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 }
 
 func completePeople(ctx context.Context, c *factory.Call) (found []command.Candidate) {
-	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
+	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		for _, name := range slices.Compact(slices.Sorted(maps.Values(keyHolders(ctx, p, client)))) {
 			found = append(found, command.Candidate{Word: name})
 		}
@@ -75,7 +75,7 @@ func completePeople(ctx context.Context, c *factory.Call) (found []command.Candi
 // completeKeys returns the keys of the person that the first argument names. For fleet signers, it returns the signers
 // of the named machines, or else everybody's keys.
 func completeKeys(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
-	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
+	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		holders := keyHolders(ctx, p, client)
 		keys := slices.Sorted(maps.Keys(holders))
 		switch {

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot/serveflag"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/system/place/workstation"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/system/clipath"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Command returns fleet depot.
@@ -52,7 +52,7 @@ func runForget(_ context.Context, c *factory.Call) error {
 	if err := c.Factory.Dirs.KeepMeetingDepot(nil); err != nil {
 		return err
 	}
-	return c.Factory.NoteForTeam(operator.DepotChange)
+	return c.Factory.NoteForTeam(localstate.DepotChange)
 }
 
 // runServe replaces this process with depotd.
@@ -61,7 +61,7 @@ func runServe(_ context.Context, _ *command.Call, opts *serveflag.Options) error
 	if err != nil {
 		return err
 	}
-	program, found, _ := workstation.FindProgram(self, "depotd")
+	program, found, _ := clipath.FindProgram(self, "depotd")
 	if !found {
 		program, err = exec.LookPath("depotd")
 	}

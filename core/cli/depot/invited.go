@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // UseInvited makes the login key a signer of an invitation's depot, tests the depot and chooses it. It returns false if the
 // plane's team has another depot, which stays the choice.
-func UseInvited(ctx context.Context, c *factory.Call, plane *operator.Plane, invited *invitation.Servers) (chosen bool, err error) {
+func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
 	place := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
 	d, err := c.Factory.DepotAt(place)
 	if err != nil {

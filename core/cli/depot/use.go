@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type useOptions struct {
@@ -114,7 +114,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 	defer d.Close()
 	if err := testDepot(ctx, c, d, key); err != nil {
-		return operator.DepotFault(err)
+		return localstate.DepotFault(err)
 	}
 	if err := choose(c, plane, place); err != nil {
 		return err
@@ -128,11 +128,11 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 }
 
 // choose stores the choice for this computer, and for the plane's team if it has one.
-func choose(c *factory.Call, plane *operator.Plane, place depot.Location) error {
+func choose(c *factory.Call, plane *localstate.Plane, place depot.Location) error {
 	if err := c.Factory.Dirs.KeepDepot(place); err != nil {
 		return err
 	}
-	return plane.Changes().Note(operator.DepotChange)
+	return plane.Changes().Note(localstate.DepotChange)
 }
 
 func useForMeetings(ctx context.Context, c *factory.Call, place depot.Location, key batch.Key) error {
@@ -149,7 +149,7 @@ func useForMeetings(ctx context.Context, c *factory.Call, place depot.Location, 
 }
 
 // testDepot does what a submission, a machine and a reader do.
-func testDepot(ctx context.Context, c *factory.Call, d *operator.Depot, key batch.Key) error {
+func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key batch.Key) error {
 	if err := d.LearnUploads(ctx, c.Factory.Dirs, true); err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // A command is split into copies, each with one source and one destination. cptransfer.go runs one such copy.
@@ -135,7 +135,7 @@ func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fano
 	if summary == nil {
 		return fanout.ExitOutcome(err)
 	}
-	return fanout.Outcome{Document: summary, Words: "copied " + view.DiskSize(summary.Bytes)}, err
+	return fanout.Outcome{Document: summary, Words: "copied " + phrase.DiskSize(summary.Bytes)}, err
 }
 
 // copier copies all sources to one destination. It connects once to each machine.

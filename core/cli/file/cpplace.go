@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -101,13 +101,13 @@ func checkPlaces(src, dst copyPlace, recursive bool) error {
 	}
 	switch {
 	case src.isLocal():
-		source, err := tree.OpenSource(tree.Local{}, src.path, recursive)
+		source, err := filecopy.OpenSource(filecopy.Local{}, src.path, recursive)
 		if err != nil {
 			return localError(err)
 		}
 		source.Close()
 	case dst.isLocal():
-		destination, err := tree.OpenDestination(tree.Local{}, dst.path, src.base(), "")
+		destination, err := filecopy.OpenDestination(filecopy.Local{}, dst.path, src.base(), "")
 		if err != nil {
 			return localError(err)
 		}

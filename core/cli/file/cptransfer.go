@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
@@ -69,7 +69,7 @@ func newTransferID() string {
 }
 
 // run returns when the copy is complete or refused, or has made no progress for too long.
-func (t *transfer) run(ctx context.Context) (tree.Result, error) {
+func (t *transfer) run(ctx context.Context) (filecopy.Result, error) {
 	defer t.display.done()
 	switch {
 	case t.src.isLocal():
@@ -88,7 +88,7 @@ type copyAttempt func(ctx context.Context, again bool) (agentclient.CopyOutcome,
 const uselessTries = 5
 
 // repeat makes a new attempt whenever the connection is lost.
-func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (tree.Result, error) {
+func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Result, error) {
 	var lastProgress time.Time
 	useless := 0
 	pauses := backoff.Pauses{First: 200 * time.Millisecond, Limit: 5 * time.Second}
@@ -129,7 +129,7 @@ func permanentError(err error) error {
 	if e := new(wire.Refusal); errors.As(err, &e) {
 		return fault.Of(agentclient.Refusal(wire.ErrorDetail{Code: e.Code, Message: e.Msg})).WithHint("%s", e.Hint)
 	}
-	if errors.Is(err, tree.ErrMalformed) {
+	if errors.Is(err, filecopy.ErrMalformed) {
 		return fault.New(fault.Failure, wire.CodeBadRequest, "%w", err)
 	}
 	var f *fault.Error
@@ -141,7 +141,7 @@ func permanentError(err error) error {
 
 // upload tries once to copy from this computer to a machine.
 func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
-	source, err := tree.OpenSource(tree.Local{}, t.src.path, t.recursive)
+	source, err := filecopy.OpenSource(filecopy.Local{}, t.src.path, t.recursive)
 	if err != nil {
 		return agentclient.CopyOutcome{}, err
 	}
@@ -162,7 +162,7 @@ func (t *transfer) begin(placement string) {
 
 // download tries once to copy from a machine to this computer.
 func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
-	destination, err := tree.OpenDestination(tree.Local{}, t.dst.path, t.src.base(), t.dst.placement)
+	destination, err := filecopy.OpenDestination(filecopy.Local{}, t.dst.path, t.src.base(), t.dst.placement)
 	if err != nil {
 		return agentclient.CopyOutcome{}, err
 	}
@@ -191,7 +191,7 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	addLanes := func() {
 		wg.Go(func() { agentclient.WidenCopy(ctx, ends, &meter, joinLane) })
 	}
-	result, err := tree.Relay(ctx, from, to, tree.RelayOptions{Trouble: t.addProblem, Progress: meter.Before(t.setProgress), WantsLanes: addLanes})
+	result, err := filecopy.Relay(ctx, from, to, filecopy.RelayOptions{Trouble: t.addProblem, Progress: meter.Before(t.setProgress), WantsLanes: addLanes})
 	return agentclient.CopyOutcome{Result: result, Begun: true}, err
 }
 

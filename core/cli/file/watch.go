@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type watchOptions struct {
@@ -74,7 +74,7 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 type eventPrinter struct{ one *fanout.One }
 
 func (p eventPrinter) note(text string) {
-	p.one.Notef("fleet: %s: %s", view.MachineName(p.one.Name, p.one.ID), text)
+	p.one.Notef("fleet: %s: %s", phrase.MachineName(p.one.Name, p.one.ID), text)
 }
 
 func (p eventPrinter) print(ev wire.WatchEvent) error {

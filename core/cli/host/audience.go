@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 func audienceCommand(b installenv.Build) *command.Command {
@@ -70,7 +70,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		}
 		name = known.Name
 	}
-	if err := p.Machines().KeepAddress(m.ID, operator.Address{Name: name, Value: a.String()}); err != nil {
+	if err := p.Machines().KeepAddress(m.ID, localstate.Address{Name: name, Value: a.String()}); err != nil {
 		return err
 	}
 	_, err = c.Stdout.Printf("%s  %s  accepts orders at this address\n", m.ID, m.Name)
@@ -79,7 +79,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 
 // renewedAddress verifies a machine's announcement of a new key with the address and the signing key that this computer
 // has for it.
-func renewedAddress(p *operator.Plane, m wire.Machine, announcement string) (order.Address, error) {
+func renewedAddress(p *localstate.Plane, m wire.Machine, announcement string) (order.Address, error) {
 	known, err := p.Machines().Address(m.ID)
 	if err != nil {
 		return order.Address{}, err

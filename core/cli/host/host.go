@@ -4,7 +4,7 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func hostCommand(b installenv.Build) *command.Command {
@@ -17,13 +17,13 @@ func hostCommand(b installenv.Build) *command.Command {
 
 // linksDoc is the JSON document with the schema fleet.links/v1.
 type linksDoc struct {
-	Schema string          `json:"schema"`
-	Plane  string          `json:"plane"`
-	Links  []operator.Link `json:"links"`
+	Schema string            `json:"schema"`
+	Plane  string            `json:"plane"`
+	Links  []localstate.Link `json:"links"`
 }
 
 // loadLinks returns the selected plane, and the links to its machines.
-func loadLinks(c *factory.Call) (*operator.Plane, []operator.Link, error) {
+func loadLinks(c *factory.Call) (*localstate.Plane, []localstate.Link, error) {
 	plane, err := c.Factory.Plane()
 	if err != nil {
 		return nil, nil, err

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // maxImport is the maximum size of an imported document, in bytes.
@@ -70,7 +70,7 @@ func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
 
 // newLinks returns the given links that can be saved without replacing another one. An old document can point to a
 // directory that holds a newer machine, and newLinks names such links.
-func newLinks(c *command.Call, existing, given []operator.Link) (added []operator.Link, existed int) {
+func newLinks(c *command.Call, existing, given []localstate.Link) (added []localstate.Link, existed int) {
 	linked := map[string]bool{}
 	holders := map[[3]string]string{}
 	for _, l := range existing {
@@ -83,7 +83,7 @@ func newLinks(c *command.Call, existing, given []operator.Link) (added []operato
 		case linked[l.Machine]:
 			existed++
 		case taken && l.DataDir != "":
-			c.Notef("%s is not imported: its directory at %s is linked to the machine %s", view.MachineName(l.Name, l.Machine), l.Host, holder)
+			c.Notef("%s is not imported: its directory at %s is linked to the machine %s", phrase.MachineName(l.Name, l.Machine), l.Host, holder)
 		default:
 			holders[l.Installation()] = l.Machine
 			added = append(added, l)
@@ -133,7 +133,7 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 			return doc, invalid("link %d: the machine ID %q is invalid or appears twice", i+1, l.Machine)
 		case l.Name != "" && wire.CheckName(l.Name) != nil:
 			return doc, invalid("link %d: %q: %s", i+1, l.Name, wire.ErrName)
-		case l.Host == "" || strings.HasPrefix(l.Host, "-") || view.Clean(l.Host) != l.Host:
+		case l.Host == "" || strings.HasPrefix(l.Host, "-") || phrase.Clean(l.Host) != l.Host:
 			return doc, invalid("link %d: %q is not an SSH destination", i+1, l.Host)
 		}
 		seen[l.Machine] = true

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type linkOptions struct {
@@ -70,12 +70,12 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	}
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute(), opts.sudo || former.Sudo())
 	if err == nil && opts.local {
-		err = p.Changes().Drop(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
+		err = p.Changes().Drop(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
 	if err == nil && !opts.local && l.Name == opts.machine {
 		err = p.Changes().NoteName(m.ID, l.Name)
 	}
-	return c.Show(view.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
+	return c.Show(phrase.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
 		for _, old := range attachedElsewhere(ctx, c, l) {
 			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
@@ -86,7 +86,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 // attachedElsewhere returns the active shared connections that reach l's machine through a different SSH
 // destination.
-func attachedElsewhere(ctx context.Context, c *factory.Call, l operator.Link) []wire.MuxConnection {
+func attachedElsewhere(ctx context.Context, c *factory.Call, l localstate.Link) []wire.MuxConnection {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	o, err := mux.OptionsOf(c)
@@ -109,5 +109,5 @@ func attachedElsewhere(ctx context.Context, c *factory.Call, l operator.Link) []
 // linkDoc is the JSON document with the schema fleet.link/v1.
 type linkDoc struct {
 	Schema string `json:"schema"`
-	operator.Link
+	localstate.Link
 }

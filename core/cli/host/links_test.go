@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestLinksFromOldURLAreImported(t *testing.T) {
@@ -33,7 +33,7 @@ func TestLinksFromOldURLAreImported(t *testing.T) {
 
 func TestExportedLinksCanBeImported(t *testing.T) {
 	a := inprocess.NewPlane(t)
-	link := operator.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, Last: "ok", At: "2026-01-02T03:04:05Z"}
+	link := localstate.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, Last: "ok", At: "2026-01-02T03:04:05Z"}
 	if err := a.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
@@ -73,9 +73,9 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 func TestImportWritesLinksOnce(t *testing.T) {
 	const n = 500
 	f := inprocess.NewPlane(t)
-	var links []operator.Link
+	var links []localstate.Link
 	for i := range n {
-		links = append(links, operator.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
+		links = append(links, localstate.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
 	}
 	text, _ := json.Marshal(map[string]any{"schema": wire.SchemaLinks, "plane": f.URL, "links": links})
 	var before, after runtime.MemStats
@@ -89,7 +89,7 @@ func TestImportWritesLinksOnce(t *testing.T) {
 
 func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
-	link := operator.Link{Machine: inprocess.IDGone, Name: "web-1", Host: "web", DataDir: "/data"}
+	link := localstate.Link{Machine: inprocess.IDGone, Name: "web-1", Host: "web", DataDir: "/data"}
 	if err := p.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}

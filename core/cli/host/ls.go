@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func lsCommand() *command.Command {
@@ -31,7 +31,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 	switch {
 	case c.JSONLines:
 		for _, l := range links {
-			if err := c.Print(view.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l})); err != nil {
+			if err := c.Print(phrase.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l})); err != nil {
 				return err
 			}
 		}
@@ -54,7 +54,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 	return nil
 }
 
-func linkGrid(links []operator.Link, now time.Time) *termtable.Grid {
+func linkGrid(links []localstate.Link, now time.Time) *termtable.Grid {
 	g := &termtable.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
 	for _, l := range links {
 		when := "-"

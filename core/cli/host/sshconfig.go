@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type sshConfigOptions struct {
@@ -45,7 +45,7 @@ func runSSHConfig(ctx context.Context, c *factory.Call, opts sshConfigOptions) e
 	if err != nil {
 		return err
 	}
-	conf, err := operator.SSHResolver(c.Getenv).Inspect(ctx, h.Destination, h.Flags)
+	conf, err := localstate.SSHResolver(c.Getenv).Inspect(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return err
 	}

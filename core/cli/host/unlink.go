@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 type unlinkOptions struct {
@@ -36,7 +36,7 @@ func runUnlink(ctx context.Context, c *factory.Call, opts unlinkOptions) error {
 	if err != nil {
 		return err
 	}
-	l, found, err := operator.FindLink(links, opts.machine, true)
+	l, found, err := localstate.FindLink(links, opts.machine, true)
 	if err != nil {
 		return err
 	}

@@ -25,8 +25,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 type admitOptions struct {
@@ -299,15 +299,15 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 }
 
 // store writes the file last, so that no machine can join before this computer is able to open its address.
-func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener join.Opener, labels map[string]string) error {
+func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opener join.Opener, labels map[string]string) error {
 	if err := p.Changes().NoteFirstLabels(file.Machine, labels); err != nil {
 		return err
 	}
-	if err := p.Admissions().Keep(file.Machine, operator.Admission(opener)); err != nil {
+	if err := p.Admissions().Keep(file.Machine, localstate.Admission(opener)); err != nil {
 		return err
 	}
 	// The stored name keeps the plane from exchanging the names of machines (R37).
-	if err := p.Machines().KeepAddress(file.Machine, operator.Address{Name: file.Name}); err != nil {
+	if err := p.Machines().KeepAddress(file.Machine, localstate.Address{Name: file.Name}); err != nil {
 		return err
 	}
 	if err := addOneTimeKeys(p, file); err != nil {
@@ -324,7 +324,7 @@ func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener 
 }
 
 // addOneTimeKeys lets every member of a team give orders to the machine, also without this computer (R7).
-func addOneTimeKeys(p *operator.Plane, file *join.Admission) (err error) {
+func addOneTimeKeys(p *localstate.Plane, file *join.Admission) (err error) {
 	if !p.Admissions().AreShared() {
 		return nil
 	}
@@ -340,7 +340,7 @@ func addOneTimeKeys(p *operator.Plane, file *join.Admission) (err error) {
 }
 
 // loginPublicKey returns the key with which the person logged in, in the format of authorized_keys.
-func loginPublicKey(p *operator.Plane) (string, error) {
+func loginPublicKey(p *localstate.Plane) (string, error) {
 	key := p.Login().PublicKey()
 	if key == "" {
 		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "this computer has not stored your public login key").WithHint("fleet login %s", command.Quote(p.URL()))
@@ -350,7 +350,7 @@ func loginPublicKey(p *operator.Plane) (string, error) {
 
 // refuseKnown returns an error unless the ID that the plane gave a new machine is new to this computer. Otherwise the
 // plane could send the orders of a known machine to the new one (R37).
-func refuseKnown(p *operator.Plane, machine string) error {
+func refuseKnown(p *localstate.Plane, machine string) error {
 	address, err := p.Machines().Address(machine)
 	if err != nil {
 		return err
@@ -359,8 +359,8 @@ func refuseKnown(p *operator.Plane, machine string) error {
 	if err != nil {
 		return err
 	}
-	linked := slices.ContainsFunc(links, func(l operator.Link) bool { return l.Machine == machine })
-	if wire.IsMachineID(machine) && address == (operator.Address{}) && !linked {
+	linked := slices.ContainsFunc(links, func(l localstate.Link) bool { return l.Machine == machine })
+	if wire.IsMachineID(machine) && address == (localstate.Address{}) && !linked {
 		return nil
 	}
 	return fault.New(fault.Refused, "machine_known", "the plane gave the new machine the ID %q, which is malformed or belongs to another machine", machine)

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func init() { programs.IgnoreInstalled() }
@@ -28,7 +28,7 @@ type joinPlane struct {
 	t     *testing.T
 	mux   *http.ServeMux
 	home  string
-	state *operator.Plane
+	state *localstate.Plane
 }
 
 func newJoinPlane(t *testing.T) *joinPlane {
@@ -39,7 +39,7 @@ func newJoinPlane(t *testing.T) *joinPlane {
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	login := wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
 	var err error
-	if p.state, err = operator.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
+	if p.state, err = localstate.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.state.Login().KeepKey(t.Context(), clitest.LoginKey); err != nil {

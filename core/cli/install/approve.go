@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type approveOptions struct {
@@ -155,7 +155,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheck(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}
-	return c.Show(view.About(did.Machine, did.Name, did), err, func() error {
+	return c.Show(phrase.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)
 		return err
 	})

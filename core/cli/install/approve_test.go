@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // token is an ssh-agent with a simulated security key (OpenSSH's PROTOCOL.u2f), which needs no
@@ -117,7 +117,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	variables := map[string]string{"HOME": dir, "SSH_AUTH_SOCK": dir + "/a"}
 	getenv := func(k string) string { return variables[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
-	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,15 +7,15 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // This file continues the interrupted approval of a copy. Its record may be the only one of the machine's keys (R7).
 
 // markBegun gives the copies their records. It ends only a hold that the copy's own entry can have caused, which has the
 // record's name or none yet.
-func (w waitingCopies) markBegun(begun map[string]operator.Approval) {
+func (w waitingCopies) markBegun(begun map[string]localstate.Approval) {
 	for i := range w.copies {
 		one := &w.copies[i]
 		approval, found := begun[one.Code().Short]
@@ -31,7 +31,7 @@ func (w waitingCopies) markBegun(begun map[string]operator.Approval) {
 }
 
 // repeats reports whether the arguments ask for what the record has.
-func repeats(b *operator.Approval, name string, labels map[string]string, replace bool) bool {
+func repeats(b *localstate.Approval, name string, labels map[string]string, replace bool) bool {
 	recorded := maps.Clone(b.Labels)
 	maps.DeleteFunc(recorded, func(key, _ string) bool {
 		_, given := labels[key]
@@ -42,14 +42,14 @@ func repeats(b *operator.Approval, name string, labels map[string]string, replac
 }
 
 // checkNotAdmitted returns an error if the interrupted approval has reached the plane, which then keeps its name and labels.
-func (a *approval) checkNotAdmitted(ctx context.Context, b *operator.Approval) error {
+func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
 	list, err := a.plane.Machines(ctx, wire.MachineFilter{Names: b.Name})
 	isCopy := func(m wire.Machine) bool { return m.ID != b.Replaces && m.Labels[labelSerial] == b.Labels[labelSerial] }
 	if err != nil || !slices.ContainsFunc(list.Machines, isCopy) {
 		return err
 	}
 	return fault.New(fault.Refused, wire.CodeConflict, "an interrupted approval has admitted it as %s (%s); first repeat that with the same arguments",
-		newcomer{name: b.Name, old: b.Replaces}.describe(), view.Pairs(b.Labels)).WithHint("then correct it with fleet rename and fleet label")
+		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).WithHint("then correct it with fleet rename and fleet label")
 }
 
 // isStuck reports whether an error refuses to continue the copy's approval. That must not stop the other copies.

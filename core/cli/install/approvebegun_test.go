@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
@@ -15,7 +15,7 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
 		one := imageCopy{Request: join.Request{Serial: "SN-1"}, obstacle: "held"}
 		w := waitingCopies{copies: []imageCopy{one}, used: map[string]string{"SN-1": test.holder}, claims: map[string]int{"SN-1": test.claims}}
-		w.markBegun(map[string]operator.Approval{one.Code().Short: {Name: "kiosk-1"}})
+		w.markBegun(map[string]localstate.Approval{one.Code().Short: {Name: "kiosk-1"}})
 		if got := w.copies[0]; got.begun == nil || (got.obstacle != "") != test.obstacle {
 			t.Errorf("%+v: the hold is %q", test, got.obstacle)
 		}
@@ -23,7 +23,7 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 }
 
 func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
-	b := &operator.Approval{Name: "k1", Labels: map[string]string{"shop": "7", "role": "till"}, Replaces: "old", Moved: []string{"role"}}
+	b := &localstate.Approval{Name: "k1", Labels: map[string]string{"shop": "7", "role": "till"}, Replaces: "old", Moved: []string{"role"}}
 	for _, test := range []struct {
 		name          string
 		labels        map[string]string

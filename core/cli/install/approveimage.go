@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // This file approves the copies of a disk image. The person's computer opens each request itself, and admits the very
@@ -146,7 +146,7 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 					continue
 				}
 				switch {
-				case fault.CodeOf(err) == operator.CodeNameTaken:
+				case fault.CodeOf(err) == localstate.CodeNameTaken:
 					one.obstacle = "another machine is named " + d.name
 				case one.isStuck(err):
 					one.obstacle = fault.Of(err).Msg
@@ -174,7 +174,7 @@ func (a *approval) noteUnlisted(copies []imageCopy) {
 		}
 	}
 	if len(copies) > 0 {
-		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", view.Count(len(copies), "waiting machine", "waiting machines"))
+		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", phrase.Count(len(copies), "waiting machine", "waiting machines"))
 	}
 }
 
@@ -214,7 +214,7 @@ func (a *approval) confirm(ctx context.Context) error {
 		}
 	}
 	if len(forgetful) > 0 {
-		c.Notef("warning: these machines lose their agent at the next boot, and must then be approved again: %s", view.Names(forgetful))
+		c.Notef("warning: these machines lose their agent at the next boot, and must then be approved again: %s", phrase.Names(forgetful))
 		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a partition that keeps its changes")
 	}
 	if a.yes || len(a.choices) == 0 {
@@ -225,7 +225,7 @@ func (a *approval) confirm(ctx context.Context) error {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
 		delete(given, naming.UnconfirmedLabel)
-		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), view.Pairs(given))
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.Pairs(given))
 	}
 	if !a.catchUp.WithEach {
 		c.Notef("They get no --each or --env-file, unless you trust them and add --with-each.")
@@ -233,7 +233,7 @@ func (a *approval) confirm(ctx context.Context) error {
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")
 	}
-	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", view.Count(len(a.choices), "machine", "machines")))
+	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", phrase.Count(len(a.choices), "machine", "machines")))
 	if err != nil || agreed {
 		return err
 	}
@@ -276,7 +276,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	}
 	p := a.plane.Plane
 	code := one.Code().Short
-	if err := p.Admissions().BeginApproval(code, operator.Approval{Name: one.name, Request: one.sealed, Labels: one.labels, Replaces: one.old, Moved: one.moved}); err != nil {
+	if err := p.Admissions().BeginApproval(code, localstate.Approval{Name: one.name, Request: one.sealed, Labels: one.labels, Replaces: one.old, Moved: one.moved}); err != nil {
 		return "", err
 	}
 	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -301,7 +301,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		err = p.Machines().KeepKey(answer.Machine, one.Signing)
 	}
 	if err == nil { // without its labels, the machine must get no order
-		err = p.Machines().KeepAddress(answer.Machine, operator.Address{Name: one.name, Value: one.Address.String()})
+		err = p.Machines().KeepAddress(answer.Machine, localstate.Address{Name: one.name, Value: one.Address.String()})
 	}
 	if err != nil {
 		return "", fault.Of(err).WithHint("the machine is admitted; when this computer can record that, repeat the command")
@@ -316,13 +316,13 @@ func isRefusal(err error) bool {
 }
 
 // checkAdmitted returns an error unless the plane's machine is new, or comes from an interrupted approval of this copy.
-func checkAdmitted(p *operator.Plane, one choice, answer wire.AdmitAnswer) error {
+func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) error {
 	if answer.Status != wire.AdmitNew && one.begun == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane has this installation already, as %q", answer.Machine).
 			WithHint("unless a colleague has just approved it, the image was copied from a machine that had booted")
 	}
 	if known, err := p.Machines().Address(answer.Machine); err == nil && one.begun != nil && known.Value == one.Address.String() {
-		return p.Changes().Note(operator.TeamChange{Kind: operator.ChangeAddress, Subject: answer.Machine})
+		return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeAddress, Subject: answer.Machine})
 	}
 	return refuseKnown(p, answer.Machine)
 }
@@ -371,7 +371,7 @@ func (a *approval) report(failure error) error {
 		c.Notef("%s  %s  held: %s", obstacle.Code, obstacle.Serial, obstacle.Blocked)
 	}
 	if len(a.doc.Absent) > 0 {
-		c.Notef("not waiting now: %s", view.Names(a.doc.Absent))
+		c.Notef("not waiting now: %s", phrase.Names(a.doc.Absent))
 	}
 	if err == nil && len(a.doc.Admitted) == 0 {
 		c.Notef("all machines in the file were admitted earlier")
@@ -395,7 +395,7 @@ func (a *approval) printJSON(err error) error {
 func (a *approval) leftOver() error {
 	switch {
 	case len(a.doc.Blocked) > 0:
-		return fault.New(fault.Refused, "held", "%s held", view.Count(len(a.doc.Blocked), "request is", "requests are")).
+		return fault.New(fault.Refused, "held", "%s held", phrase.Count(len(a.doc.Blocked), "request is", "requests are")).
 			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "no machine of the file waits now").WithHint("when the machines are on, run the command again")

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // exchange is what the secret part of a long code gives the two sides (R7). It is zero for a short code.
@@ -17,7 +17,7 @@ type exchange struct {
 }
 
 // openExchange opens the machine's address. It runs before the approval, so a mistyped code admits nothing.
-func openExchange(p *operator.Plane, code join.Code, waits wire.Enrollment) (x exchange, err error) {
+func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x exchange, err error) {
 	if !code.IsLong() {
 		return x, nil
 	}
@@ -43,16 +43,16 @@ func longCodeUnsupported(code join.Code) error {
 }
 
 // begin records the address of a long code, which the plane drops with the approval.
-func (x exchange) begin(p *operator.Plane, code join.Code, name string) error {
+func (x exchange) begin(p *localstate.Plane, code join.Code, name string) error {
 	if x.sealedSigner == nil {
 		return nil
 	}
-	return p.Admissions().BeginApproval(code.Short, operator.Approval{Name: name, Address: x.address.String()})
+	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, Address: x.address.String()})
 }
 
 // withBegunApproval says how to finish an interrupted approval of a code that no longer waits. Only the lost answer had
 // the machine's ID, so the person names the machine.
-func withBegunApproval(p *operator.Plane, code join.Code, err error) error {
+func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().BegunApprovals() // they only improve the hint
 	begun := all[code.Short]
 	if begun.Address == "" || fault.Of(err).Exit != fault.NotFound {
@@ -63,11 +63,11 @@ func withBegunApproval(p *operator.Plane, code join.Code, err error) error {
 
 // keepAddress stores the address of the approved machine, or says what is left to do. "name" is the name that the
 // person gave, or "".
-func (x exchange) keepAddress(c *command.Call, p *operator.Plane, machine, name string) {
+func (x exchange) keepAddress(c *command.Call, p *localstate.Plane, machine, name string) {
 	if x.sealedSigner == nil {
 		return
 	}
-	address := operator.Address{Name: name, Value: x.address.String()}
+	address := localstate.Address{Name: name, Value: x.address.String()}
 	known, err := p.Machines().Address(machine)
 	if err == nil && known.Value != address.Value { // the same installation can be approved twice
 		err = refuseKnown(p, machine)

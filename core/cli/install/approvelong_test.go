@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 var knownAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
@@ -59,7 +59,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 	p := newJoinPlane(t)
 	vault := wire.NewMachineID()
-	if err := p.state.Machines().KeepAddress(vault, operator.Address{Value: "the address of the vault"}); err != nil {
+	if err := p.state.Machines().KeepAddress(vault, localstate.Address{Value: "the address of the vault"}); err != nil {
 		t.Fatal(err)
 	}
 	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // byCode stands in for the plane client during an install without a login session. It shows a code, and the
@@ -30,7 +30,7 @@ type byCode struct {
 // withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved with a
 // code. "was" is the error from the attempt to connect normally. withoutSession returns that error unchanged if fleet
 // cannot prompt, or if the problem is anything other than a missing login.
-func withoutSession(c *factory.Call, was error) (*operator.Plane, *planeclient.Client, error) {
+func withoutSession(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
 	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasToken() || !c.Interactive() {
 		return nil, nil, was

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func denyCommand(b installenv.Build) *command.Command {
@@ -35,7 +35,7 @@ func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 		return err
 	}
 	did, err := client.Deny(ctx, code.Short)
-	return c.Show(view.About(did.Machine, did.Name, did), err, func() error {
+	return c.Show(phrase.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))
 		return err
 	})

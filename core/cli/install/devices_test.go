@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -98,7 +98,7 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	}
 	const hardware = "00:1b:44:11:3a:b7"
 	repeated := ask(current, "repeated")
-	entries := []operator.TeamEntry{{Name: "kiosk-1", Labels: map[string]string{labelSerial: serialKey(hardware)}}}
+	entries := []localstate.TeamEntry{{Name: "kiosk-1", Labels: map[string]string{labelSerial: serialKey(hardware)}}}
 	w, unknown := openRequests([]team.Image{record(current, false), record(retired, true), {}}, entries, [][]byte{
 		repeated, repeated, ask(current, "twin"), ask(current, "TWIN"), ask(current, ""), ask(current, hardware),
 		ask(current, "stolen"), ask(retired, "STOLEN"), ask(join.NewImageKey(), "stranger"), []byte("junk"),

@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // takeFormerName returns the name that a reinstalled server has had, or "". The new machine would otherwise get the server's host
 // name, and fleet would not see which machine it replaces. An address can also pass to another device, so the person must
 // have typed the old machine's ID, or agree.
-func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.Env, p *operator.Plane, client *planeclient.Client, o install.Options) (string, error) {
+func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
 	if !typedID && (!o.Replace || o.TypedName() != "") {
 		return "", nil
@@ -40,12 +40,12 @@ func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.En
 }
 
 // formerMachine returns the only machine that has a link to the install's server and account, if it no longer runs.
-func formerMachine(ctx context.Context, e *installenv.Env, p *operator.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
+func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
 	route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
 	if err != nil { // the install reports it
 		return old, false
 	}
-	links := slices.DeleteFunc(planeops.KnownLinks(p), func(l operator.Link) bool {
+	links := slices.DeleteFunc(planeops.KnownLinks(p), func(l localstate.Link) bool {
 		sameAccount := l.Sudo() == o.Sudo && (o.Sudo || l.Account == route.Target.User)
 		if !sameAccount {
 			return true

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // hostsIn reads a hosts file, and returns one line for each host, or the error. The notes follow.
@@ -32,7 +32,7 @@ func hostsIn(t testing.TB, name string, content []byte) string {
 		return err.Error()
 	}
 	for _, h := range hosts {
-		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+view.Pairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
+		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.Pairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
 	}
 	return got.String() + notes.String()
 }

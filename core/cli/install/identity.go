@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // identityOptions holds the flags that name and label a machine that is admitted.
@@ -55,7 +55,7 @@ func checkNaming(name string, labels map[string]string) error {
 }
 
 // noteGivenName tells the team that the person has chosen the name of an installed machine, or accepts it with --with-each.
-func noteGivenName(p *operator.Plane, m *wire.Machine, o install.Options, withEach bool) error {
+func noteGivenName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
 	entry, err := p.Entries().Get(m.ID)
 	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
 	if err != nil || o.Name != m.Name && !accepted {

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type installOptions struct {
@@ -170,7 +170,7 @@ func (opts *installOptions) check(c *command.Call) error {
 		return fault.Usagef("--meetings must be on or off")
 	}
 	if opts.listen != "" && opts.listen != "off" {
-		if _, err := place.Loopback(opts.listen); err != nil {
+		if _, err := agentpath.Loopback(opts.listen); err != nil {
 			return fault.Usagef("--listen: %s", err)
 		}
 	}
@@ -254,7 +254,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if opts.document != nil {
 		opts.document(doc)
 	} else if c.WantsJSON() { // the document shows the steps of a failed install too
-		if err := c.Print(view.About("", o.Name, doc)); err != nil {
+		if err := c.Print(phrase.About("", o.Name, doc)); err != nil {
 			return err
 		}
 	}

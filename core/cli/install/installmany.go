@@ -14,13 +14,13 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // manyHosts tells package fanout how to run fleet install --hosts.
@@ -33,7 +33,7 @@ var manyHosts = fanout.Spec{Does: "install", Previews: true}
 type hostsRun struct {
 	replacer
 	env     *installenv.Env
-	byHost  map[string][]operator.Link
+	byHost  map[string][]localstate.Link
 	catchUp *releasecmd.CatchUp
 }
 
@@ -69,7 +69,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		todo[label] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, lookup.Machine{Name: label})
 	}
-	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]operator.Link{}, &opts.catchUp}
+	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]localstate.Link{}, &opts.catchUp}
 	r.moves = moves
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
@@ -175,7 +175,7 @@ func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.F
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return nil // the machine has never checked in
 	}
-	var offered compose.Recipe
+	var offered addplugins.Recipe
 	artifacts, err := r.env.Artifacts()
 	if err == nil {
 		offered, err = artifacts.WithAll(agent.OS, agent.Arch)

@@ -16,12 +16,12 @@ import (
 	teamcli "fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 const replaceHelp = `For new hardware, --replace gives the machine the name and the labels of an existing one, and
@@ -53,10 +53,10 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	case !replace && len(taken) == 0:
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
 	case !replace && taken[0].Admission != nil:
-		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "%s", taken[0]).
+		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
 			WithHint("its admission is not used; if nobody has the file, withdraw it with fleet delete %s, or use --replace", command.Quote(taken[0].ID))
 	case !replace:
-		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
+		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
 		return newcomer{}, fault.New(fault.Refused, "ambiguous", "%d machines are named %s", len(taken), name).WithHint("first rename or delete all but one")
 	case len(taken) == 0:
@@ -65,7 +65,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		}
 		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "no machine is named %s, so there is none to replace", name).WithHint("fleet ls lists the machines")
 	case taken[0].Admission != nil && len(setAside(ctx, plane, name)) > 0: // the labels are still with the machine before it
-		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "an interrupted replacement has left an unused admission named %s", name).
+		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement has left an unused admission named %s", name).
 			WithHint("withdraw it, and then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
 	inherited, err := inheritedLabels(plane.Plane, taken[0].Machine, name, plane.Call.Notef)
@@ -96,7 +96,7 @@ func isSetting(key string) bool {
 
 // inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
 // them, so in a team they never come from the plane (R48).
-func inheritedLabels(p *operator.Plane, old wire.Machine, name string, notef func(string, ...any)) (map[string]string, error) {
+func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef func(string, ...any)) (map[string]string, error) {
 	known, err := p.Machines().Address(old.ID)
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func inheritedLabels(p *operator.Plane, old wire.Machine, name string, notef fun
 		}
 		maps.DeleteFunc(labels, func(key, value string) bool { return entry.Labels[key] == value })
 		if len(labels) > 0 {
-			notef("the new %s does not get these labels, which the team has not signed: %s", old.Name, view.Pairs(labels))
+			notef("the new %s does not get these labels, which the team has not signed: %s", old.Name, phrase.Pairs(labels))
 		}
 		clear(labels)
 		maps.Copy(labels, entry.Labels)
@@ -130,16 +130,16 @@ func inheritedLabels(p *operator.Plane, old wire.Machine, name string, notef fun
 // inheritFrozenVersions shows the person what the old machine has reported, because nobody has signed that. It can only choose
 // among the good versions that select the new machine.
 func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef func(string, ...any)) {
-	standing.NoteFrozenVersions(labels, old.Releases)
+	releasestate.NoteFrozenVersions(labels, old.Releases)
 	versions := map[string]string{}
 	for key, version := range labels {
-		if release, found := strings.CutPrefix(key, standing.FrozenAtPrefix); found {
+		if release, found := strings.CutPrefix(key, releasestate.FrozenAtPrefix); found {
 			versions[release] = version
 		}
 	}
 	if len(versions) > 0 {
-		notef("the new %s stays frozen at what the old one has reported: %s", old.Name, view.Pairs(versions))
-	} else if labels[standing.FreezeLabel] != "" {
+		notef("the new %s stays frozen at what the old one has reported: %s", old.Name, phrase.Pairs(versions))
+	} else if labels[releasestate.FreezeLabel] != "" {
 		notef("warning: the old %s has reported no frozen version, so the new one gets the latest versions", old.Name)
 	}
 }
@@ -182,7 +182,7 @@ func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
 		}
 	}
 	if len(people) > 0 {
-		plane.Call.Notef("the rights of %s on %s do not move to the new machine; to see how to give them: fleet team status", view.Names(slices.Compact(people)), n.name)
+		plane.Call.Notef("the rights of %s on %s do not move to the new machine; to see how to give them: fleet team status", phrase.Names(slices.Compact(people)), n.name)
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
@@ -41,17 +41,17 @@ func asker(c *command.Call, yes bool, pause func()) question {
 // replacer handles existing machines with the same name as a new machine. It runs after the install, so a
 // failed install never deletes the old machine.
 type replacer struct {
-	plane  *operator.Plane
+	plane  *localstate.Plane
 	client *planeclient.Client
-	links  []operator.Link // read before the install, because the install overwrites the old link
-	ask    question        // nil if fleet must not prompt
+	links  []localstate.Link // read before the install, because the install overwrites the old link
+	ask    question          // nil if fleet must not prompt
 	// moves has the machines that root's agent replaces, by the destination of the install.
-	moves map[string]operator.Link
+	moves map[string]localstate.Link
 	// beforeDelete records the versions that the old machine has proved.
 	beforeDelete func(context.Context)
 }
 
-func newReplacer(c *factory.Call, p *operator.Plane, client *planeclient.Client, prompt question) replacer {
+func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt question) replacer {
 	var once sync.Once // the hosts of one command are installed concurrently
 	record := func(ctx context.Context) { once.Do(func() { releasecmd.RecordVerdicts(ctx, c, "") }) }
 	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), ask: prompt, beforeDelete: record}
@@ -142,6 +142,6 @@ func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[st
 	if _, err := r.client.Label(ctx, m.ID, request); err != nil {
 		return err
 	}
-	notef("the new %s gets the labels %s", m.Name, view.Pairs(labels))
+	notef("the new %s gets the labels %s", m.Name, phrase.Pairs(labels))
 	return r.plane.Changes().NoteLabels(m.ID, request)
 }

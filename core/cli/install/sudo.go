@@ -15,28 +15,28 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // planSudo does what --sudo needs before the first connection. It returns the machines that leave a personal account, by the
 // destination of the install. Links decide that, and not the host's files, which any account there could forge.
-func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *operator.Plane, hosts []install.Options) (map[string]operator.Link, error) {
+func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *localstate.Plane, hosts []install.Options) (map[string]localstate.Link, error) {
 	links := planeops.KnownLinks(p)
 	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
-	if !usesSudo && !slices.ContainsFunc(links, operator.Link.Sudo) {
+	if !usesSudo && !slices.ContainsFunc(links, localstate.Link.Sudo) {
 		return nil, nil
 	}
-	if usesSudo && opts.scope == place.User {
+	if usesSudo && opts.scope == agentpath.User {
 		return nil, fault.Usagef("--sudo installs a system service, so it cannot be used with --scope user")
 	}
-	byServer := map[hostkey.Server][]operator.Link{}
+	byServer := map[hostkey.Server][]localstate.Link{}
 	for _, l := range links {
 		if route, err := l.Route(ctx, e.Resolver); err == nil {
 			byServer[serverOf(route)] = append(byServer[serverOf(route)], l)
 		}
 	}
-	moves := map[string]operator.Link{}
+	moves := map[string]localstate.Link{}
 	for _, o := range hosts {
 		route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
 		if err != nil {
@@ -64,10 +64,10 @@ func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.PlacesOf(route
 
 // predecessor returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
 // there. It returns an error if a forgotten flag would give the server a second machine.
-func predecessor(o install.Options, user string, links []operator.Link) (*operator.Link, error) {
-	root := slices.IndexFunc(links, operator.Link.Sudo)
-	personal := slices.DeleteFunc(slices.Clone(links), func(l operator.Link) bool { return l.Account == "root" })
-	own := slices.IndexFunc(personal, func(l operator.Link) bool { return l.Account == user })
+func predecessor(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
+	root := slices.IndexFunc(links, localstate.Link.Sudo)
+	personal := slices.DeleteFunc(slices.Clone(links), func(l localstate.Link) bool { return l.Account == "root" })
+	own := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Account == user })
 	if !o.Sudo {
 		if root < 0 || own >= 0 || user == "root" || o.Scope != "" {
 			return nil, nil
@@ -79,7 +79,7 @@ func predecessor(o install.Options, user string, links []operator.Link) (*operat
 	if name == "" && root >= 0 {
 		name = links[root].Name
 	}
-	old := slices.IndexFunc(personal, func(l operator.Link) bool { return l.Name == cmp.Or(name, o.Host) })
+	old := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Name == cmp.Or(name, o.Host) })
 	if old < 0 && name == "" {
 		old = own
 	}
@@ -100,7 +100,7 @@ func predecessor(o install.Options, user string, links []operator.Link) (*operat
 func getsReleases(o install.Options) bool { return !o.Sudo || !o.Replace }
 
 // announceRoot names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
-func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) error {
+func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p *localstate.Plane, keys []wire.Signer) error {
 	if len(keys) == 0 {
 		if p.Team() != nil {
 			list, err := p.Lists().ForMachines()

@@ -8,16 +8,16 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestWhichMachineMovesToRoot(t *testing.T) {
-	personal := []operator.Link{{Name: "app", Account: "deploy"}, {Name: "web", Account: "dana"}}
-	root := []operator.Link{operator.Link{Name: "server", Account: "root"}.ThroughSudo()}
+	personal := []localstate.Link{{Name: "app", Account: "deploy"}, {Name: "web", Account: "dana"}}
+	root := []localstate.Link{localstate.Link{Name: "server", Account: "root"}.ThroughSudo()}
 	move := install.Options{Sudo: true, Replace: true}
 	for name, c := range map[string]struct {
 		o          install.Options
-		links      []operator.Link
+		links      []localstate.Link
 		user, want string
 	}{
 		"the person's own":        {move, personal, "dana", "web"},

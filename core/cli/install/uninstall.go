@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type uninstallOptions struct {
@@ -120,7 +120,7 @@ func noteLeftovers(c *command.Call, doc *wire.Install) {
 	}
 }
 
-func (u uninstall) steps(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+func (u uninstall) steps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	in.AcceptLostWork = u.acceptLostWork
 	in.RemoveKeys = u.removeKeys
 	return in.Uninstall(ctx, link)
@@ -163,7 +163,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	doc, err := in.UninstallHost(ctx, o)
 	progress.Done()
 	if c.WantsJSON() {
-		return cmp.Or(c.Print(view.About("", "", doc)), err)
+		return cmp.Or(c.Print(phrase.About("", "", doc)), err)
 	}
 	if err != nil {
 		return err

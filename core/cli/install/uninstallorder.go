@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.
@@ -56,7 +56,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 		o.Progress.Notef("%s: deleted at the plane", m.Label())
 	}
 	if len(left) > 0 {
-		o.Progress.Notef("not deleted at the plane: %s", view.Names(left))
+		o.Progress.Notef("not deleted at the plane: %s", phrase.Names(left))
 		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "not every agent has confirmed that it is uninstalled").
 			WithHint("run fleet delete when you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}

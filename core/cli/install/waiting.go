@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // labelSerial is the signed label with which the team remembers that a serial number is used.
@@ -37,7 +37,7 @@ func serialKey(serial string) string {
 type imageCopy struct {
 	join.Request
 	sealed   []byte
-	begun    *operator.Approval // set if an approval was interrupted
+	begun    *localstate.Approval // set if an approval was interrupted
 	image    string
 	retired  bool
 	obstacle string // why its serial number does not approve it, or ""
@@ -77,13 +77,13 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	w.markBegun(begun)
 	if unknown > 0 {
 		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
-		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", view.Count(unknown, "request", "requests"), advice)
+		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", phrase.Count(unknown, "request", "requests"), advice)
 	}
 	return w, nil
 }
 
 // openRequests also returns the number of requests that no image opens.
-func openRequests(images []team.Image, entries []operator.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
+func openRequests(images []team.Image, entries []localstate.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
 	w.used = map[string]string{}
 	for _, e := range entries {
 		serial := e.Labels[labelSerial]

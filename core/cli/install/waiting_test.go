@@ -4,16 +4,16 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestSerialNumberBelongsToMachineThatHasReplacedAnother(t *testing.T) {
-	var old, current operator.TeamEntry
+	var old, current localstate.TeamEntry
 	old.Name = "old-kiosk"
 	old.Labels = map[string]string{labelSerial: "SN-1", naming.ReplacedLabel: "kiosk"}
 	current.Name = "kiosk"
 	current.Labels = map[string]string{labelSerial: "SN-1"}
-	for _, entries := range [][]operator.TeamEntry{{old, current}, {current, old}} {
+	for _, entries := range [][]localstate.TeamEntry{{old, current}, {current, old}} {
 		w, _ := openRequests(nil, entries, nil)
 		if got := w.used[serialKey("SN-1")]; got != "kiosk" {
 			t.Errorf("with %s first, the number belongs to %s", entries[0].Name, got)

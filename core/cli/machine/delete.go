@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // deleteSingly is the maximum number of machines to delete one by one. Larger selections are deleted in
@@ -125,7 +125,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 
 // confirmOutOfReach asks before present machines without a link are deleted, because somebody must go to them to
 // bring them back.
-func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]operator.Link) error {
+func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]localstate.Link) error {
 	var names []string
 	for _, m := range machines {
 		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {
@@ -135,7 +135,7 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 	if len(names) == 0 {
 		return nil
 	}
-	c.Notef("present, and without an SSH link on this computer: %s", view.Names(names))
+	c.Notef("present, and without an SSH link on this computer: %s", phrase.Names(names))
 	c.Notef("a deleted machine takes no more orders, so somebody may have to go there to let it join again")
 	c.Notef("its events are deleted too, and its disk keeps your files and secrets")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
@@ -150,7 +150,7 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 
 // deletion holds the state of a running fleet delete command.
 type deletion struct {
-	plane   *operator.Plane
+	plane   *localstate.Plane
 	client  *planeclient.Client
 	dryRun  bool
 	remove  func(ctx context.Context, id string) (wire.DeleteAnswer, error)
@@ -178,9 +178,9 @@ func (d *deletion) find(ctx context.Context, _ *factory.Call, idOrName string) (
 }
 
 // onlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
-func (d *deletion) onlyInTeam(ctx context.Context, idOrName string) (entry operator.TeamEntry, found bool) {
+func (d *deletion) onlyInTeam(ctx context.Context, idOrName string) (entry localstate.TeamEntry, found bool) {
 	entries, _ := d.plane.Entries().All() // the caller has an error already
-	entries = slices.DeleteFunc(entries, func(e operator.TeamEntry) bool { return e.ID != idOrName && e.Name != idOrName })
+	entries = slices.DeleteFunc(entries, func(e localstate.TeamEntry) bool { return e.ID != idOrName && e.Name != idOrName })
 	if len(entries) != 1 || d.plane.Team() == nil || d.plane.Login().HasLimitedKey() {
 		return entry, false
 	}
@@ -209,7 +209,7 @@ func (d *deletion) stillExists(m lookup.Machine) bool {
 }
 
 // forgetDeleted removes a machine's link if err reports that the machine has already been deleted.
-func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
+func forgetDeleted(ctx context.Context, p *localstate.Plane, err error) error {
 	var gone *planeclient.DeletedError
 	if !errors.As(err, &gone) {
 		return nil
@@ -219,7 +219,7 @@ func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
 
 // unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
 // that remain because fleet was killed are harmless: the same happens when somebody else deletes a machine.
-func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []lookup.Machine) error {
+func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.Machine) error {
 	if len(machines) == 0 {
 		return nil
 	}
@@ -235,7 +235,7 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []lookup.Mac
 }
 
 // howToUninstall returns instructions for removing the agent from a deleted machine.
-func howToUninstall(links map[string]operator.Link, id string, agent wire.MachineAgent) string {
+func howToUninstall(links map[string]localstate.Link, id string, agent wire.MachineAgent) string {
 	if link, ok := links[id]; ok {
 		return "run: " + command.Quote(link.UninstallAtHost()...)
 	}
@@ -254,14 +254,14 @@ func howToUninstall(links map[string]operator.Link, id string, agent wire.Machin
 }
 
 // successorOf returns the only remaining link with the name of a deleted machine.
-func successorOf(p *operator.Plane, deleted lookup.Machine) (next operator.Link, found bool) {
+func successorOf(p *localstate.Plane, deleted lookup.Machine) (next localstate.Link, found bool) {
 	next, found, _ = p.Links().Find(deleted.Name, true)
 	return next, found && deleted.Name != "" && next.Machine != deleted.ID
 }
 
 // offerFreedName names a machine that has no name in the team, because a deleted machine had that name. The name is confirmed
 // if the deleted machine had it confirmed, at the same SSH destination.
-func offerFreedName(p *operator.Plane, deleted, next operator.Link) error {
+func offerFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
 	entry, err := p.Entries().Get(next.Machine)
 	if err != nil || entry.ID == "" || entry.Name != "" {
 		return err
@@ -271,5 +271,5 @@ func offerFreedName(p *operator.Plane, deleted, next operator.Link) error {
 	if isReinstall && old.Name == next.Name && !old.HasOwnName() {
 		return p.Changes().NoteName(next.Machine, next.Name)
 	}
-	return p.Changes().Note(operator.TeamChange{Kind: operator.ChangeLink, Subject: next.Machine})
+	return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.Machine})
 }

@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestDeleteRemovesLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	for _, id := range []string{clitest.IDWeb, inprocess.IDGone} {
-		if err := p.State().Links().Save(t.Context(), operator.Link{Machine: id, Name: "x" + id[:3], Host: "h"}); err != nil {
+		if err := p.State().Links().Save(t.Context(), localstate.Link{Machine: id, Name: "x" + id[:3], Host: "h"}); err != nil {
 			t.Fatal(err)
 		}
 	}

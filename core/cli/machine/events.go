@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type eventsOptions struct {
@@ -102,7 +102,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return writeCSV(c.Call, eventRows(doc.Events))
 	}
 	if len(doc.Events) == 0 {
-		c.Notef("no events for %s", view.Count(len(ids), "machine", "machines"))
+		c.Notef("no events for %s", phrase.Count(len(ids), "machine", "machines"))
 		return nil
 	}
 	return eventGrid(doc.Events).Write(termtable.Of(c.Call))
@@ -145,7 +145,7 @@ func noteMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 	unnoted := maps.Clone(doc.Dropped)
 	for _, e := range doc.Events {
 		if until, dropped := unnoted[e.Machine]; dropped {
-			c.Notef("%s has too many events, so some before %s are missing", view.MachineName(e.Name, e.Machine), until.Shown())
+			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineName(e.Name, e.Machine), until.Shown())
 			delete(unnoted, e.Machine)
 		}
 	}

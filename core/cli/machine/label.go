@@ -16,12 +16,12 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
@@ -86,7 +86,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 }
 
 // checkMayLabel lets a dry run fail where the plane would refuse the real one.
-func checkMayLabel(c *factory.Call, plane *operator.Plane) error {
+func checkMayLabel(c *factory.Call, plane *localstate.Plane) error {
 	switch {
 	case c.Factory.Identity.HasToken():
 		return fault.New(fault.Refused, wire.CodeForbidden, "a token cannot change labels")
@@ -98,7 +98,7 @@ func checkMayLabel(c *factory.Call, plane *operator.Plane) error {
 
 // labelling is one run of fleet label.
 type labelling struct {
-	plane   *operator.Plane
+	plane   *localstate.Plane
 	client  *planeclient.Client
 	req     wire.LabelRequest
 	catchUp *releasecmd.CatchUp
@@ -115,8 +115,8 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	}
 	for _, a := range args {
 		k, v, set := strings.Cut(a, "=")
-		if set && k == standing.WindowLabel {
-			window, err := standing.Window(map[string]string{k: v})
+		if set && k == releasestate.WindowLabel {
+			window, err := releasestate.Window(map[string]string{k: v})
 			if err != nil {
 				return req, fault.Usagef("%w", err)
 			}
@@ -147,7 +147,7 @@ func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) erro
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.earlier = append(l.earlier, team.NewLabelDispute(operator.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
+	l.earlier = append(l.earlier, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
 	return nil
 }
 
@@ -174,7 +174,7 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outco
 	l.catchUp.Add(one.ID)
 	m.Schema = wire.SchemaMachine
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", view.MachineName(m.Name, m.ID), cmp.Or(view.Pairs(m.Labels), "no labels"))
+		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), cmp.Or(phrase.Pairs(m.Labels), "no labels"))
 		return err
 	}
 	return fanout.Outcome{Document: m, Words: "labelled", Show: show}, nil

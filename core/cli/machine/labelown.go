@@ -6,14 +6,14 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 const ownLabelsHelp = `fleet.window=sun.0200-0400 is the machine's window for new versions and for runs with --reboot,
@@ -24,10 +24,10 @@ releases. Both need an upgraded team. They guard against slips, not against a st
 older command lines ignore them.`
 
 // changeLabels are the labels that say when a machine may change.
-var changeLabels = []string{standing.WindowLabel, standing.FreezeLabel}
+var changeLabels = []string{releasestate.WindowLabel, releasestate.FreezeLabel}
 
 // checkOwnLabels refuses or names the labels with the prefix "fleet." that would have no effect.
-func checkOwnLabels(c *command.Call, plane *operator.Plane, req wire.LabelRequest) error {
+func checkOwnLabels(c *command.Call, plane *localstate.Plane, req wire.LabelRequest) error {
 	for _, key := range slices.Sorted(maps.Keys(req.Set)) {
 		if slices.Contains(changeLabels, key) {
 			if err := plane.Team().Mode().RequireUpgraded("the label " + key); err != nil {
@@ -41,13 +41,13 @@ func checkOwnLabels(c *command.Call, plane *operator.Plane, req wire.LabelReques
 }
 
 // noteFirstUse warns of older command lines, unless a machine of the team has the label already.
-func noteFirstUse(c *command.Call, plane *operator.Plane, key string) {
+func noteFirstUse(c *command.Call, plane *localstate.Plane, key string) {
 	entries, _ := plane.Entries().All() // after a failure, the note only appears once more
-	if slices.ContainsFunc(entries, func(e operator.TeamEntry) bool { return e.Labels[key] != "" }) {
+	if slices.ContainsFunc(entries, func(e localstate.TeamEntry) bool { return e.Labels[key] != "" }) {
 		return
 	}
 	mistake := "ignores " + key
-	if key == standing.FreezeLabel {
+	if key == releasestate.FreezeLabel {
 		mistake += ", and can remove a frozen version from the depot"
 	}
 	c.Notef("fleet: %s", planner.OlderProgramsNote(mistake))
@@ -65,7 +65,7 @@ func (l *labelling) noteWaiting(ctx context.Context, c *command.Call, machines [
 	var names []string
 	err := batch.NewResults(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
 		if labelled[o.Machine] && (o.Release == nil || l.catchUp.Skip) {
-			names = append(names, view.OrderName(o))
+			names = append(names, phrase.OrderName(o))
 		}
 		return nil
 	})
@@ -73,6 +73,6 @@ func (l *labelling) noteWaiting(ctx context.Context, c *command.Call, machines [
 		c.Notef("fleet: warning: cannot list the waiting orders: %s", err)
 	}
 	if len(names) > 0 {
-		c.Notef("fleet: the label does not change these waiting orders: %s; fleet order cancel ends one", view.Names(names))
+		c.Notef("fleet: the label does not change these waiting orders: %s; fleet order cancel ends one", phrase.Names(names))
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type lsOptions struct {
@@ -221,6 +221,6 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 // explains why some running machines may be listed as absent.
 func noteRefused(c *command.Call, list wire.Machines) {
 	if g := list.GateRefused; g != nil {
-		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", view.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
+		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
 	}
 }

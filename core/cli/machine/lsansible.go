@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // printInventory prints the machines as an inventory for Ansible, in its INI format. Each label becomes a group.
 // Facts do not, because a machine could then put itself into a group that gets secrets.
-func printInventory(ctx context.Context, c *command.Call, p *operator.Plane, source machineSource) error {
+func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, source machineSource) error {
 	var selector string
 	if filtered, is := source.(filteredMachines); is && p.Team().Mode().HasChain() {
 		selector = filtered.filter.Selector
@@ -42,7 +42,7 @@ func printInventory(ctx context.Context, c *command.Call, p *operator.Plane, sou
 
 // useEntries gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
 // a selector, a machine without any signed label keeps those of the plane.
-func useEntries(c *command.Call, p *operator.Plane, machines []wire.Machine) error {
+func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) error {
 	var disputed, unsigned []string
 	for i := range machines {
 		m := &machines[i]
@@ -58,17 +58,17 @@ func useEntries(c *command.Call, p *operator.Plane, machines []wire.Machine) err
 		switch signed := entry.GivenLabels(); {
 		case maps.Equal(signed, m.Labels):
 		case len(signed) == 0:
-			unsigned = append(unsigned, view.MachineName(m.Name, m.ID))
+			unsigned = append(unsigned, phrase.MachineName(m.Name, m.ID))
 		default:
-			disputed = append(disputed, view.MachineName(m.Name, m.ID))
+			disputed = append(disputed, phrase.MachineName(m.Name, m.ID))
 			m.Labels = signed
 		}
 	}
 	if len(disputed) > 0 {
-		c.Notef("fleet: using the signed labels of %s, which differ at the plane; see fleet team status", view.Names(disputed))
+		c.Notef("fleet: using the signed labels of %s, which differ at the plane; see fleet team status", phrase.Names(disputed))
 	}
 	if len(unsigned) > 0 {
-		c.Notef("fleet: using the plane's labels of %s, because the team has signed none; fleet label signs them", view.Names(unsigned))
+		c.Notef("fleet: using the plane's labels of %s, because the team has signed none; fleet label signs them", phrase.Names(unsigned))
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // column is a column that a person chose with -o or --count-by.
@@ -22,18 +22,18 @@ type column struct {
 
 // plainColumns holds every column except label.KEY, fact.KEY and release.NAME.
 var plainColumns = map[string]func(*wire.Machine) string{
-	"name":      func(m *wire.Machine) string { return view.MachineName(m.Name, m.ID) },
+	"name":      func(m *wire.Machine) string { return phrase.MachineName(m.Name, m.ID) },
 	"id":        func(m *wire.Machine) string { return m.ID },
 	"presence":  func(m *wire.Machine) string { return m.Presence },
-	"age":       func(m *wire.Machine) string { return view.Age(m.LastCheckAgeS) },
+	"age":       func(m *wire.Machine) string { return phrase.Age(m.LastCheckAgeS) },
 	"lifecycle": func(m *wire.Machine) string { return m.Lifecycle.State },
 	"readiness": func(m *wire.Machine) string { return m.Readiness.State },
 	"owner":     func(m *wire.Machine) string { return m.Owner },
 	"version":   func(m *wire.Machine) string { return m.Agent.Version },
 	"os":        func(m *wire.Machine) string { return m.Agent.OS },
 	"arch":      func(m *wire.Machine) string { return m.Agent.Arch },
-	"labels":    func(m *wire.Machine) string { return view.Pairs(m.Labels) },
-	"facts":     func(m *wire.Machine) string { return view.Pairs(m.Facts) },
+	"labels":    func(m *wire.Machine) string { return phrase.Pairs(m.Labels) },
+	"facts":     func(m *wire.Machine) string { return phrase.Pairs(m.Facts) },
 	"releases":  releasePairs,
 	"blockers":  blockerCodes,
 }
@@ -53,7 +53,7 @@ func releasePairs(m *wire.Machine) string {
 	for _, r := range m.Releases {
 		versions[r.Name] = r.Version
 	}
-	return view.Pairs(versions)
+	return phrase.Pairs(versions)
 }
 
 // parseColumns reads the value of a flag: the names of columns, separated by commas.
@@ -89,7 +89,7 @@ func columnValue(name string) func(*wire.Machine) string {
 func (c column) head() string { return strings.ToUpper(c.name) }
 
 // cellText makes the value of a column ready for a table.
-func cellText(value string) string { return cmp.Or(view.Clean(value), "-") }
+func cellText(value string) string { return cmp.Or(phrase.Clean(value), "-") }
 
 // columnTexts returns what a table shows about m in each column.
 func columnTexts(columns []column, m *wire.Machine) []string {

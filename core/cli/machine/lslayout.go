@@ -12,18 +12,18 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // listLayout holds the sort order and the columns of fleet ls.
 type listLayout struct {
 	key        sortKey // if nil, machines are sorted by name
 	wide       bool
-	atTerminal bool                                     // adds the releases and the labels to the usual columns
-	columns    []column                                 // if nil, the table has its usual columns
-	links      func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
+	atTerminal bool                                       // adds the releases and the labels to the usual columns
+	columns    []column                                   // if nil, the table has its usual columns
+	links      func() (map[string]localstate.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
 func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
@@ -32,7 +32,7 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 		return listLayout{}, err
 	}
 	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
-	layout.links = sync.OnceValues(func() (map[string]operator.Link, error) { return linksByMachine(c) })
+	layout.links = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
 	}
@@ -40,13 +40,13 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	return layout, err
 }
 
-func linksByMachine(c *factory.Call) (map[string]operator.Link, error) {
+func linksByMachine(c *factory.Call) (map[string]localstate.Link, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
 	links, err := p.Links().All()
-	by := make(map[string]operator.Link, len(links))
+	by := make(map[string]localstate.Link, len(links))
 	for _, l := range links {
 		by[l.Machine] = l
 	}
@@ -54,7 +54,7 @@ func linksByMachine(c *factory.Call) (map[string]operator.Link, error) {
 }
 
 // link returns a machine's link, or a zero Link if the machine has none.
-func (l listLayout) link(id string) operator.Link {
+func (l listLayout) link(id string) localstate.Link {
 	links, _ := l.links() // an error matters only for -o wide, where newListLayout has already reported it
 	return links[id]
 }
@@ -89,7 +89,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 		g.Head = append(g.Head, head...)
 		for i, m := range machines {
 			for _, text := range values(m) {
-				g.Rows[i] = append(g.Rows[i], termtable.Cell{Text: view.Clean(text)})
+				g.Rows[i] = append(g.Rows[i], termtable.Cell{Text: phrase.Clean(text)})
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func isInformative(g *termtable.Grid, column int) bool {
 }
 
 func releasesAndLabels(m wire.Machine) []string {
-	return []string{cmp.Or(releasePairs(&m), "-"), cmp.Or(view.Pairs(m.Labels), "-")}
+	return []string{cmp.Or(releasePairs(&m), "-"), cmp.Or(phrase.Pairs(m.Labels), "-")}
 }
 
 // machineGrid returns the columns that every table of machines has.
@@ -130,10 +130,10 @@ func machineGrid(machines []wire.Machine) *termtable.Grid {
 	g := &termtable.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
 	for _, m := range machines {
 		g.Add(
-			termtable.Cell{Text: view.MachineName(m.Name, m.ID)},
+			termtable.Cell{Text: phrase.MachineName(m.Name, m.ID)},
 			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)},
-			termtable.Cell{Text: view.Age(m.LastCheckAgeS)},
-			termtable.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
+			termtable.Cell{Text: phrase.Age(m.LastCheckAgeS)},
+			termtable.Cell{Text: cmp.Or(phrase.AdmissionWords(m.Admission), phrase.LifecycleWords(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
 			readinessCell(m),
 			termtable.Cell{Text: m.Owner},
 		)
@@ -151,9 +151,9 @@ func readinessCell(m wire.Machine) termtable.Cell {
 		return termtable.Cell{Text: wire.CodeHealthFailing, Shade: termtable.Warning}
 	}
 	if r.State == wire.Ready && m.Presence == wire.Absent { // an old report must not look green
-		return termtable.Cell{Text: view.ReadinessWords(r)}
+		return termtable.Cell{Text: phrase.ReadinessWords(r)}
 	}
-	return termtable.Cell{Text: view.ReadinessWords(r), Shade: termtable.ShadeOf(r.State)}
+	return termtable.Cell{Text: phrase.ReadinessWords(r), Shade: termtable.ShadeOf(r.State)}
 }
 
 // shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
@@ -179,7 +179,7 @@ func (l listLayout) wideColumns(m wire.Machine) []string {
 		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
 	}
 	link := l.link(m.ID)
-	out = append(out, m.Agent.Version, link.Account, link.Host, view.Pairs(m.Labels))
+	out = append(out, m.Agent.Version, link.Account, link.Host, phrase.Pairs(m.Labels))
 	for i := range out {
 		out[i] = cmp.Or(out[i], "-")
 	}

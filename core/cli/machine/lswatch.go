@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines
@@ -69,9 +69,9 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 
 func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	if c.JSONLines {
-		return c.Print(view.About(m.ID, m.Name, m))
+		return c.Print(phrase.About(m.ID, m.Name, m))
 	}
-	fields := []string{view.MachineName(m.Name, m.ID), m.Presence, view.LifecycleWords(m.Lifecycle), m.Readiness.State}
+	fields := []string{phrase.MachineName(m.Name, m.ID), m.Presence, phrase.LifecycleWords(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
 		fields = append(fields, layout.wideColumns(m)...)
 	}
@@ -84,8 +84,8 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 
 func printLeft(c *command.Call, m wire.Machine) error {
 	if c.JSONLines {
-		return c.Print(view.About(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
+		return c.Print(phrase.About(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
 	}
-	_, err := c.Stdout.Printf("%s  is no longer in the list\n", view.MachineName(m.Name, m.ID))
+	_, err := c.Stdout.Printf("%s  is no longer in the list\n", phrase.MachineName(m.Name, m.ID))
 	return err
 }

@@ -15,12 +15,12 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/advice"
-	"fleet.example/fleet/core/workstation/joinfiles"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/staleimages"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type overviewOptions struct {
@@ -80,7 +80,7 @@ func greet(ctx context.Context, c *factory.Call) error {
 	case err == nil:
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case errors.Is(err, operator.ErrNoPlane):
+	case errors.Is(err, localstate.ErrNoPlane):
 		c.Stdout.Printf(`fleet manages machines that accept no inbound connections.
 You are not logged in.
 
@@ -107,7 +107,7 @@ type overviewDoc struct {
 	// WaitingCopies counts the copies of images that wait for approval.
 	WaitingCopies int `json:"waiting_copies,omitempty"`
 	// Outdated has the images and admissions with a former gate token, URL or root.
-	Outdated joinfiles.Names `json:"outdated,omitzero"`
+	Outdated staleimages.Names `json:"outdated,omitzero"`
 	// EndingKeys has the team's keys whose time runs out within two weeks.
 	EndingKeys []team.KeyEnd `json:"ending_keys,omitempty"`
 }
@@ -134,7 +134,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 		return c.Print(doc)
 	}
 	n := s.Overview.Machines
-	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
+	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), phrase.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
 	if starting := surelyStarting(n); starting > 0 && len(items) > 0 {
 		head += fmt.Sprintf(", %d still starting", starting)
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/workstation/advice"
 )
 
@@ -74,7 +74,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 
 func worstOf(items []advice.Item) checkResult {
 	result := checkResult{checkWarning, items[0].Problem, items}
-	if i := slices.IndexFunc(items, func(it advice.Item) bool { return problem.Named(it.Kind).Critical }); i >= 0 {
+	if i := slices.IndexFunc(items, func(it advice.Item) bool { return alertkind.Named(it.Kind).Critical }); i >= 0 {
 		result = checkResult{checkCritical, items[i].Problem, items}
 	}
 	if len(items) > 1 {

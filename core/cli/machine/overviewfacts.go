@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/joinfiles"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/staleimages"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -35,7 +35,7 @@ type survey struct {
 	depotWithin time.Duration // 0 means usageWithin
 
 	call   *factory.Call
-	plane  *operator.Plane
+	plane  *localstate.Plane
 	client *planeclient.Client
 
 	lacksUsage bool // the built-in depot has not said how full it is
@@ -224,7 +224,7 @@ func (s *survey) readImages(ctx context.Context) {
 	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record
 	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
-		files, err := joinfiles.Find(ctx, s.session(), s.client)
+		files, err := staleimages.Find(ctx, s.session(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).Exit == fault.Unreachable) { // not everybody may read them
 			s.noteUnread("which images and admissions are outdated")
 		}

@@ -5,12 +5,12 @@ import (
 
 	"fleet.example/fleet/contrib/test/inprocess"
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestRenameChangesLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
-	p.State().Links().Save(t.Context(), operator.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "h"})
+	p.State().Links().Save(t.Context(), localstate.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "h"})
 	if _, errOut, exit := p.Run("rename", "web-1", "web-9"); exit != 0 {
 		t.Fatal(errOut)
 	}

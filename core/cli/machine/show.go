@@ -14,12 +14,12 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type showOptions struct {
@@ -55,7 +55,7 @@ func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 	var gone *planeclient.DeletedError
 	if errors.As(err, &gone) && c.WantsJSON() {
 		doc := wire.DeletedMachine{Schema: wire.SchemaDeleted, State: wire.CodeDeleted, Deleted: gone.Deleted}
-		if err := c.Print(view.About(doc.Machine, doc.Name, doc)); err != nil {
+		if err := c.Print(phrase.About(doc.Machine, doc.Name, doc)); err != nil {
 			return err
 		}
 	}
@@ -65,7 +65,7 @@ func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 	meetings := latestMeetings(ctx, batch.NewResults(p, client), m)
 	if c.WantsJSON() && len(meetings) > 0 {
 		m.Schema = wire.SchemaMachine
-		return c.Print(view.About(m.ID, m.Name, metMachine{m, meetings}))
+		return c.Print(phrase.About(m.ID, m.Name, metMachine{m, meetings}))
 	}
 	if err := printMachine(c, m); err != nil {
 		return err
@@ -107,7 +107,7 @@ func latestMeetings(ctx context.Context, results batch.Results, m wire.Machine) 
 func printMachine(c *factory.Call, m wire.Machine) error {
 	if c.WantsJSON() {
 		m.Schema = wire.SchemaMachine
-		return c.Print(view.About(m.ID, m.Name, m))
+		return c.Print(phrase.About(m.ID, m.Name, m))
 	}
 	return describeMachine(c, m)
 }
@@ -121,15 +121,15 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	}
 	row("owner", "%s", m.Owner)
 	if len(m.Labels) > 0 {
-		row("labels", "%s", view.Pairs(m.Labels))
+		row("labels", "%s", phrase.Pairs(m.Labels))
 	}
-	if window, _ := standing.Window(m.Labels); !window.IsZero() { // the row above shows an invalid value
+	if window, _ := releasestate.Window(m.Labels); !window.IsZero() { // the row above shows an invalid value
 		row("window", "%s", batch.MachineWindow{Window: window, UTCOffset: m.Facts[wire.FactUTCOffset]}.Describe(time.Time{}))
 	}
 	if m.LastCheckAgeS == nil {
 		row("presence", "%s", m.Presence)
 	} else {
-		row("presence", "%s (last check %s ago, interval %gs)", m.Presence, view.Age(m.LastCheckAgeS), m.IntervalS)
+		row("presence", "%s (last check %s ago, interval %gs)", m.Presence, phrase.Age(m.LastCheckAgeS), m.IntervalS)
 	}
 	life := m.Lifecycle.State
 	if m.Lifecycle.Said != nil && *m.Lifecycle.Said != life {
@@ -140,20 +140,20 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	}
 	row("lifecycle", "%s", life)
 	if a := m.Admission; a != nil {
-		row("admission", "%s, valid until %s", view.AdmissionWords(a), a.ExpiresAt.Local().Format(time.DateTime))
+		row("admission", "%s, valid until %s", phrase.AdmissionWords(a), a.ExpiresAt.Local().Format(time.DateTime))
 	}
 	row("readiness", "%s", m.Readiness.State)
 	if len(m.Readiness.Blockers) > 0 {
-		termtable.PrintBlockers(w, view.MachineName(m.Name, m.ID), c.Factory.HostOf(m.ID), m.Readiness.Blockers)
+		termtable.PrintBlockers(w, phrase.MachineName(m.Name, m.ID), c.Factory.HostOf(m.ID), m.Readiness.Blockers)
 	}
 	if m.Accepting {
 		row("accepting", "true")
 	} else {
-		row("accepting", "false, because %s", view.WhyNoWork(m))
+		row("accepting", "false, because %s", phrase.WhyNoWork(m))
 	}
 	if c := m.Capacity; c != nil {
-		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", view.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
-		row("running", "%s, %s", view.Count(c.Sessions, "session", "sessions"), view.Count(c.Orders, "order", "orders"))
+		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", phrase.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
+		row("running", "%s, %s", phrase.Count(c.Sessions, "session", "sessions"), phrase.Count(c.Orders, "order", "orders"))
 	}
 	heading := "releases:"
 	for _, r := range m.Releases {
@@ -163,15 +163,15 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 		} else if r.CheckStopped {
 			health = ", its check is stopped"
 		}
-		if standing.Freezes(m.Labels, r.Name) {
+		if releasestate.Freezes(m.Labels, r.Name) {
 			health += ", frozen"
 		}
-		w.Printf("%-12s %s%s\n", heading, view.Clean(r.String()), health)
+		w.Printf("%-12s %s%s\n", heading, phrase.Clean(r.String()), health)
 		heading = ""
 	}
 	heading = "facts:"
 	for _, key := range slices.Sorted(maps.Keys(m.Facts)) {
-		w.Printf("%-12s %s=%s\n", heading, view.Clean(key), view.Clean(m.Facts[key]))
+		w.Printf("%-12s %s=%s\n", heading, phrase.Clean(key), phrase.Clean(m.Facts[key]))
 		heading = ""
 	}
 	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)
@@ -190,7 +190,7 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if usedOldBearer(m) {
 		cred += "; since the last check, somebody used the machine's old bearer token instead of its certificate"
 	}
-	if view.UsedOldGeneration(m) {
+	if phrase.UsedOldGeneration(m) {
 		cred += "; since the last check, somebody used an older generation of the credential"
 	}
 	row("credential", "%s", cred)

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type transferOptions struct {
@@ -46,7 +46,7 @@ func (o transferOptions) check(c *command.Call) error {
 	case o.to == "":
 		return fault.Usagef("--to is missing").WithHint("usage: %s", c.Usage)
 	case wire.CheckName(o.to) != nil:
-		return fault.Usagef("--to %q: %s", view.Clean(o.to), wire.ErrName)
+		return fault.Usagef("--to %q: %s", phrase.Clean(o.to), wire.ErrName)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) err
 	}, nil)
 }
 
-func transferOne(ctx context.Context, client *planeclient.Client, links []operator.Link, one *fanout.One, opts transferOptions) (fanout.Outcome, error) {
+func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link, one *fanout.One, opts transferOptions) (fanout.Outcome, error) {
 	m, err := client.Transfer(ctx, one.ID, wire.TransferRequest{To: opts.to, KeepOrders: opts.keepOrders})
 	if fault.CodeOf(err) == wire.CodeForbidden {
 		m, err = alreadyTransferred(ctx, client, one.ID, opts.to, err)
@@ -86,7 +86,7 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []operat
 		one.Notef("%s", other.Advice())
 	}
 	m.Schema = wire.SchemaMachine
-	result := "belongs to " + view.Clean(m.Owner)
+	result := "belongs to " + phrase.Clean(m.Owner)
 	return fanout.Outcome{Document: m, Words: result, Show: termtable.ShowResult(one.ID, one.Name, result)}, nil
 }
 

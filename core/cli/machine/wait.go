@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 type waitOptions struct {
@@ -119,7 +119,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.One) (fanout.Outcom
 	m.Schema = wire.SchemaMachine
 	states := fmt.Sprintf("%s  %s  %s", m.Presence, m.Lifecycle.State, m.Readiness.State)
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", view.MachineName(m.Name, m.ID), states)
+		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), states)
 		return err
 	}
 	return fanout.Outcome{Document: m, Words: states, Show: show}, nil

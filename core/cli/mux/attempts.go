@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // gatherAttemptsFor is how long a shared mux waits for further attempts before it writes.
@@ -25,14 +25,14 @@ type attemptLog struct {
 	private bool
 
 	mu       sync.Mutex
-	command  string                                 // the last command whose first attempt was written
-	gathered map[string]map[string]operator.Attempt // by plane and machine
+	command  string                                   // the last command whose first attempt was written
+	gathered map[string]map[string]localstate.Attempt // by plane and machine
 	timer    *time.Timer
 }
 
 // record skips an attempt that has succeeded like the one before it.
 func (l *attemptLog) record(h mux.Hello, err error) {
-	attempt := operator.Attempt{Last: "ok", At: wire.TimeTextOf(time.Now())}
+	attempt := localstate.Attempt{Last: "ok", At: wire.TimeTextOf(time.Now())}
 	switch f := fault.Of(err); {
 	case errors.Is(err, context.Canceled):
 		return
@@ -53,10 +53,10 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 		return
 	}
 	if l.gathered == nil {
-		l.gathered = map[string]map[string]operator.Attempt{}
+		l.gathered = map[string]map[string]localstate.Attempt{}
 	}
 	if l.gathered[h.Plane] == nil {
-		l.gathered[h.Plane] = map[string]operator.Attempt{}
+		l.gathered[h.Plane] = map[string]localstate.Attempt{}
 	}
 	l.gathered[h.Plane][h.Machine] = attempt
 	switch {

@@ -10,19 +10,19 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 	home := t.TempDir()
-	dirs := operator.DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
+	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
 	p, err := dirs.SaveLogin(t.Context(), "https://plane.example", "", "", wire.LoginAnswer{Token: "fs_x"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var links []operator.Link
+	var links []localstate.Link
 	for i := range 5 {
-		links = append(links, operator.Link{Machine: fmt.Sprint("m_", i)})
+		links = append(links, localstate.Link{Machine: fmt.Sprint("m_", i)})
 	}
 	recorded := func() (n int) {
 		stored, _ := p.Links().All()

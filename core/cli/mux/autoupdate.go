@@ -14,12 +14,12 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // The shared fleet-host server runs automatic updates in the background, so they never delay a command or affect its
@@ -113,14 +113,14 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 }
 
 // open returns the install environment and the SSH link needed to update m.
-func (u *autoUpdater) open(m server.Upkept) (*install.Env, operator.Link, error) {
+func (u *autoUpdater) open(m server.Upkept) (*install.Env, localstate.Link, error) {
 	p, err := u.Dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
-		return nil, operator.Link{}, err
+		return nil, localstate.Link{}, err
 	}
 	links, err := u.linksOf(m.Hello.Plane)
 	if err != nil {
-		return nil, operator.Link{}, err
+		return nil, localstate.Link{}, err
 	}
 	link, found, err := links.Links().Get(m.Hello.Machine)
 	if err == nil && !found {
@@ -137,9 +137,9 @@ func (u *autoUpdater) open(m server.Upkept) (*install.Env, operator.Link, error)
 }
 
 // artifacts returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
-func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string) *compose.Composer {
+func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string) *addplugins.Composer {
 	key := func() (ssh.Signer, func(), error) { return u.key(m) }
-	return &compose.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
+	return &addplugins.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
 }
 
 // key returns the person's key if it signs without a touch. It asks the ssh-agent of the connection, because the
@@ -168,7 +168,7 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 }
 
 // available returns the artifact that an update would install.
-func available(ctx context.Context, artifacts *compose.Composer, m server.Upkept) (*artifact.Artifact, error) {
+func available(ctx context.Context, artifacts *addplugins.Composer, m server.Upkept) (*artifact.Artifact, error) {
 	facts, err := m.Conn.Facts(ctx)
 	if err != nil {
 		return nil, err
@@ -182,7 +182,7 @@ func available(ctx context.Context, artifacts *compose.Composer, m server.Upkept
 
 // once makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
 // open during the attempt.
-func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.Upkept, link operator.Link) (*wire.Install, error) {
+func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.Upkept, link localstate.Link) (*wire.Install, error) {
 	select {
 	case u.slots <- struct{}{}:
 		defer func() { <-u.slots }()

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/clipath"
 )
 
 // RunFor runs a command line for a client process, using the mux's connections, and returns the exit code. args, std
@@ -31,7 +31,7 @@ type commands struct {
 
 func (r *commands) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || workstation.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.own) {
+	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.own) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}

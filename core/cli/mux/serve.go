@@ -28,7 +28,7 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // muxIdle is how long an idle shared connection stays open, and how long the process keeps running after
@@ -92,7 +92,7 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 		},
 		Meet: func(ctx context.Context, pass *wire.MeetingPass) (*ssh.Conn, error) {
 			conn, err := ssh.DialMeeting(ctx, pass, joinAtDepot)
-			return conn, operator.DepotFault(err)
+			return conn, localstate.DepotFault(err)
 		},
 		Trusted: e.stillTrusted, Outcome: attempts.record, Build: programBuild(b),
 		Matched: func(h mux.Hello, id wire.Identity) { e.recordAddress(h.Plane, h.Machine, id) },
@@ -148,7 +148,7 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 const maxPanicLog = 1 << 20
 
 // openPanicLog opens the file for the panics of a shared mux, whose standard error is /dev/null.
-func openPanicLog(dirs operator.Dirs) (*os.File, error) {
+func openPanicLog(dirs localstate.Dirs) (*os.File, error) {
 	state, err := dirs.State()
 	if err != nil {
 		return nil, err
@@ -246,13 +246,13 @@ func (e *muxEnv) stillTrusted(conn *ssh.Conn, route *sshconfig.Chain, seen strin
 
 // linksOf returns the same Plane for all connections of the mux, so that they read its links once and combine their
 // writes. Only the links of the result are up to date.
-func (e *muxEnv) linksOf(plane string) (*operator.Plane, error) {
+func (e *muxEnv) linksOf(plane string) (*localstate.Plane, error) {
 	p, err := e.Dirs.OpenPlane(plane)
 	if err != nil {
 		return nil, err
 	}
 	first, _ := e.planes.LoadOrStore(plane, p)
-	return first.(*operator.Plane), nil
+	return first.(*localstate.Plane), nil
 }
 
 // recordAddress saves a machine's order address. The caller must have verified the machine's identity (R5).

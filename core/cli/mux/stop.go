@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func stopCommand() *command.Command {
@@ -33,7 +33,7 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	case !m.Running:
 		c.Notef("no shared connections")
 	case clients > 0:
-		c.Notef("stopped; %s again automatically", view.Count(clients, "client connects", "clients connect"))
+		c.Notef("stopped; %s again automatically", phrase.Count(clients, "client connects", "clients connect"))
 	default:
 		c.Notef("stopped")
 	}

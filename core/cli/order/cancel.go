@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type cancelOptions struct {
@@ -114,7 +114,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 	if b.About == nil || b.About.Release == nil || b.About.Release.Removes() || b.About.CatchesUp {
 		return false
 	}
-	what, name := view.Clean(b.About.Release.String()), view.Clean(b.Submitter+":"+b.ID)
+	what, name := phrase.Clean(b.About.Release.String()), phrase.Clean(b.Submitter+":"+b.ID)
 	if b.About.Promotion() != 0 {
 		what = "the promotion of " + what
 	}
@@ -133,7 +133,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 
 // cancelOrder cancels a single order that waits.
 func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
-	name := view.OrderName(o)
+	name := phrase.OrderName(o)
 	stop := remedy.Remove("to end it", "order", "cancel", "--running", name).
 		Destroying("the unfinished work of that order")
 	if o.State == wire.OrderRunning {
@@ -160,7 +160,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	for _, o := range s.Claimed {
 		latest[o.Machine] = o
 		if err := s.Unsent[o.Machine]; err != nil && s.Refused(o) {
-			follow.NoteFailure(c, view.MachineName(o.MachineName, o.Machine), err)
+			follow.NoteFailure(c, phrase.MachineName(o.MachineName, o.Machine), err)
 		}
 	}
 	for i, o := range s.Found.Orders {
@@ -177,10 +177,10 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	case s.Found.Single():
 		lines = s.Found.Orders
 	default:
-		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, view.Count(s.Cancelled, "order", "orders"))
+		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.Count(s.Cancelled, "order", "orders"))
 	}
 	for _, o := range lines {
-		c.Stdout.Printf("%s  %s\n", view.OrderName(o), view.OrderState(o))
+		c.Stdout.Printf("%s  %s\n", phrase.OrderName(o), phrase.OrderState(o))
 	}
 	return nil
 }

@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // stopWithin is how long fleet order cancel --running waits for the orders to end. It covers the ten seconds between
@@ -96,6 +96,6 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 	}
 	group.Wait()
 	if n := int(told.Load()); n > 0 && !c.WantsJSON() {
-		c.Notef("fleet: told %d of %s over SSH", n, view.Count(len(machines), "machine", "machines"))
+		c.Notef("fleet: told %d of %s over SSH", n, phrase.Count(len(machines), "machine", "machines"))
 	}
 }

@@ -13,14 +13,14 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // outputReader gets output for fleet order output.
 type outputReader struct {
 	group bool // print each different output of a batch once
 	via   reach.Reach
-	depot *operator.Depot // nil if the person has not chosen one
+	depot *localstate.Depot // nil if the person has not chosen one
 }
 
 func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
@@ -86,7 +86,7 @@ func (r outputReader) addOutputHint(err error, one *fanout.One, order string) er
 	case r.depot != nil && f.Code == "no_destination":
 		return f.AddSteps(remedy.Look("the depot works only if this computer has the machine's address for orders", "help", "host", "audience"))
 	case r.depot != nil:
-		return operator.DepotFault(err)
+		return localstate.DepotFault(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
 		return err
 	default:

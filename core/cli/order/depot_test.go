@@ -6,12 +6,12 @@ import (
 
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestOutputNamesTheMissingAddress(t *testing.T) {
 	noLink := fault.New(fault.NotFound, "no_destination", "no SSH destination is known")
-	err := outputReader{depot: new(operator.Depot)}.addOutputHint(noLink, new(fanout.One), "o_1")
+	err := outputReader{depot: new(localstate.Depot)}.addOutputHint(noLink, new(fanout.One), "o_1")
 	if hint := fault.Of(err).Hint; !strings.Contains(hint, "host audience") {
 		t.Errorf("the hint does not say how to get the address: %q", hint)
 	}

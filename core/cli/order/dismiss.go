@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type dismissOptions struct {
@@ -53,7 +53,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 		sum.Orders += did.Orders
 	}
 	return c.Show(sum, nil, func() error {
-		_, err := c.Stdout.Printf("dismissed %s\n", view.Count(sum.Orders, "failed order", "failed orders"))
+		_, err := c.Stdout.Printf("dismissed %s\n", phrase.Count(sum.Orders, "failed order", "failed orders"))
 		return err
 	})
 }

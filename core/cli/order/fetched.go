@@ -15,14 +15,14 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // fetchedAtOnce limits the downloads, because each holds an object in memory.
@@ -144,7 +144,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 			return fanout.Outcome{}, errors.New("the plane has sent an invalid machine ID")
 		}
 		words, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
-		return fanout.Outcome{Words: words}, operator.DepotFault(err)
+		return fanout.Outcome{Words: words}, localstate.DepotFault(err)
 	}
 	return fanout.Spec{Counts: "storing the files"}.List().Each(ctx, c, machines, storeOne, nil)
 }
@@ -157,7 +157,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if !source.Reaches(one.Machine) {
 		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files, because this computer lacks the machine's address for orders").
 			WithSteps(
-				operator.PullStep,
+				localstate.PullStep,
 				remedy.Look("", "help", "host", "audience"),
 			)
 	}
@@ -171,7 +171,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", err
 	}
 	defer rmtree.Remove(unfinished)
-	contents, err := parcel.Unpack(archive, unfinished, false)
+	contents, err := filearchive.Unpack(archive, unfinished, false)
 	if errors.Is(err, follow.ErrNotUploaded) {
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
 			WithSteps(
@@ -191,13 +191,13 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", err
 	}
 	if len(differing) > 0 {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "a file exists already with other content, and stays: %s", view.Names(differing)).
+		return "", fault.New(fault.Refused, wire.CodeConflict, "a file exists already with other content, and stays: %s", phrase.Names(differing)).
 			WithSteps(remedy.Fix("fleet has stored the rest; remove the file, or give fleet order output another directory"))
 	}
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))
 	}
-	words = fmt.Sprintf("%s in %s", view.Count(contents.Files, "file", "files"), dir)
+	words = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)
 	if failed != "" {
 		return "", fmt.Errorf("the machine could not pack everything: %s; stored %s", failed, words)
 	}

@@ -19,9 +19,9 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type listOptions struct {
@@ -302,7 +302,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 			exit = fmt.Sprint(*o.Exit)
 		}
 		text := printable.Fit(workOf(o), 60)
-		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, termtable.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
+		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineName(o.MachineName, o.Machine)}, termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})
 	}
 	return g

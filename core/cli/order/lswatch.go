@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // watchOrders shows the list until the context ends. If the plane does not answer, it reports this once and tries
@@ -29,7 +29,7 @@ func changedOrders(c *command.Call) func([]wire.OrderRecord) error {
 		now := make(map[[2]string]string, len(orders))
 		for _, o := range slices.Backward(orders) {
 			key := [2]string{o.Machine, o.ID}
-			now[key] = view.OrderState(o)
+			now[key] = phrase.OrderState(o)
 			if o.Exit != nil {
 				now[key] += fmt.Sprintf("  %d", *o.Exit)
 			}
@@ -39,7 +39,7 @@ func changedOrders(c *command.Call) func([]wire.OrderRecord) error {
 			case c.JSONLines:
 				err = printOrder(c, o)
 			default:
-				_, err = c.Stdout.Printf("%s  %s\n", view.OrderName(o), now[key])
+				_, err = c.Stdout.Printf("%s  %s\n", phrase.OrderName(o), now[key])
 			}
 			if err != nil {
 				return err

@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 func outputCommand(via reach.Reach) *command.Command {
@@ -184,11 +184,11 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 		return nil, batch.MayHaveRun(unsure[0])
 	}
 	if len(unsure) > 0 {
-		c.Notef("fleet: %s may have run; the plane was restored, and their machines have not said", view.Count(len(unsure), "order", "orders"))
+		c.Notef("fleet: %s may have run; the plane was restored, and their machines have not said", phrase.Count(len(unsure), "order", "orders"))
 	}
 	switch skipped := len(found.Orders) - len(started) - len(unsure); {
 	case len(started) > 0 && skipped > 0:
-		c.Notef("fleet: %s not started", view.Count(skipped, "order has", "orders have"))
+		c.Notef("fleet: %s not started", phrase.Count(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
 		return nil, fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithSteps(remedy.Look("", "order", "wait", found.Name))
@@ -224,15 +224,15 @@ func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batc
 
 // noOutput returns the error for an order that has no session on its machine.
 func noOutput(o wire.OrderRecord) error {
-	name := view.OrderName(o)
+	name := phrase.OrderName(o)
 	switch {
 	case !wire.OrderEnded(o.State):
-		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, view.OrderState(o)).
+		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.OrderState(o)).
 			WithSteps(remedy.Look("", "order", "wait", name))
 	case o.StartedAt == nil && o.MayHaveRun():
 		return batch.MayHaveRun(o)
 	case o.StartedAt == nil:
-		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, view.OrderState(o))
+		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.OrderState(o))
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the machine has removed the output of the order %s", name)
 }

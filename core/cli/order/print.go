@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // printOrder prints the details of one order.
@@ -24,18 +24,18 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 		row("batch", "%s", o.Batch)
 	}
 	row("machine", "%s", strings.TrimSpace(o.MachineName+"  "+o.Machine))
-	row("state", "%s", view.OrderState(o))
+	row("state", "%s", phrase.OrderState(o))
 	if o.Exit != nil {
 		row("exit", "%d", *o.Exit)
 	}
 	if o.Phase != "" && wire.OrderEnded(o.State) {
 		row("failed in", "%s", o.Phase)
 	}
-	if failure := view.OrderFailure(o); failure != "" {
+	if failure := phrase.OrderFailure(o); failure != "" {
 		row("result", "%s", failure)
 	}
 	for _, reason := range o.WaitsFor {
-		row("waits", "%s", view.WaitStep(o, reason, view.MachineName(o.MachineName, o.Machine)).Sentence())
+		row("waits", "%s", phrase.WaitStep(o, reason, phrase.MachineName(o.MachineName, o.Machine)).Sentence())
 	}
 	switch {
 	case isOwnWork(o.Kind):
@@ -71,7 +71,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	}
 	row("size", "%d bytes", o.SizeBytes)
 	if o.Downloaded != nil {
-		row("files", "%s", view.DownloadedWords(*o.Downloaded))
+		row("files", "%s", phrase.DownloadedWords(*o.Downloaded))
 	}
 	if o.Record != nil {
 		printRecords(w, []wire.BatchRecord{*o.Record})
@@ -98,7 +98,7 @@ func isOwnWork(kind string) bool {
 // titledCommand returns the title of a batch, and its command if fleet knows it. The title is only the submitter's word,
 // so it must not hide the command.
 func titledCommand(title string, argv []wire.Exact) string {
-	return strings.TrimSpace("(" + view.Clean(title) + ") " + command.Quote(agentmaint.WithoutOwnScript(wordsOf(argv))...))
+	return strings.TrimSpace("(" + phrase.Clean(title) + ") " + command.Quote(agentmaint.WithoutOwnScript(wordsOf(argv))...))
 }
 
 // workOf says in one line what an order does.

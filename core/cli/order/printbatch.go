@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func printBatch(c *command.Call, b wire.Batch) error {
@@ -49,7 +49,7 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	row("machines", machineWords(b))
 	var exits []string
 	for _, exit := range slices.Sorted(maps.Keys(b.Counts.Exits)) {
-		exits = append(exits, fmt.Sprintf("%d on %s", exit, view.Count(b.Counts.Exits[exit], "machine", "machines")))
+		exits = append(exits, fmt.Sprintf("%d on %s", exit, phrase.Count(b.Counts.Exits[exit], "machine", "machines")))
 	}
 	row("exit", strings.Join(exits, ", "))
 	row("files", downloadedWords(b.Orders))
@@ -70,7 +70,7 @@ func downloadedWords(orders []wire.OrderRecord) string {
 	if sum.SizeBytes == 0 {
 		return ""
 	}
-	return view.DownloadedWords(sum)
+	return phrase.DownloadedWords(sum)
 }
 
 func pacingWords(p wire.Pacing) string {
@@ -98,13 +98,13 @@ func machineWords(b wire.Batch) string {
 func printGroups(w *command.Text, orders []wire.OrderRecord) {
 	groups := map[string][]string{}
 	for _, o := range orders {
-		outcome := view.OrderState(o)
+		outcome := phrase.OrderState(o)
 		if o.Exit != nil {
 			outcome += fmt.Sprintf(", exit %d", *o.Exit)
 		}
-		groups[outcome] = append(groups[outcome], view.MachineName(o.MachineName, o.Machine))
+		groups[outcome] = append(groups[outcome], phrase.MachineName(o.MachineName, o.Machine))
 	}
 	for _, outcome := range slices.Sorted(maps.Keys(groups)) {
-		w.Printf("  %d %s: %s\n", len(groups[outcome]), outcome, view.Names(groups[outcome]))
+		w.Printf("  %d %s: %s\n", len(groups[outcome]), outcome, phrase.Names(groups[outcome]))
 	}
 }

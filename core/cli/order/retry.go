@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type retryOptions struct {
@@ -128,7 +128,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(later)) {
-		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, view.Names(later[name]))
+		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, phrase.Names(later[name]))
 	}
 	members, err := o.Submit(ctx, request)
 	if err != nil {
@@ -149,7 +149,7 @@ func noteRetried(c *command.Call, members []batch.Member) {
 		}
 	}
 	if len(names) > 0 {
-		c.Notef("submitted again to %s", view.Names(names))
+		c.Notef("submitted again to %s", phrase.Names(names))
 	}
 }
 
@@ -163,7 +163,7 @@ func noteCancelled(c *command.Call, named *batch.Named, word string) {
 // noteUnsure names the machines that a retry leaves out because their orders may have run.
 func noteUnsure(c *command.Call, retry *batch.Retry) {
 	if len(retry.Unsure) > 0 {
-		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", view.Names(retry.Unsure))
+		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", phrase.Names(retry.Unsure))
 		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with: %s", command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
 	}
 }

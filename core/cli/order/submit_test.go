@@ -26,7 +26,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func init() { programs.IgnoreInstalled() }
@@ -35,7 +35,7 @@ func init() { programs.IgnoreInstalled() }
 // plane stores the orders and says that their commands ended with exit code 7.
 type orderWorld struct {
 	t        *testing.T
-	plane    *operator.Plane
+	plane    *localstate.Plane
 	key      *order.Key // both machines have the same key for orders
 	signers  artifact.Signers
 	mu       sync.Mutex
@@ -121,7 +121,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		t.Fatal(err)
 	}
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
-	w.plane, err = operator.DirsOf(w.getenv).SaveLogin(t.Context(), srv.URL, string(roots), ssh.FingerprintSHA256(w.signers[0]),
+	w.plane, err = localstate.DirsOf(w.getenv).SaveLogin(t.Context(), srv.URL, string(roots), ssh.FingerprintSHA256(w.signers[0]),
 		wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
 		err = w.plane.Login().SetKeyFile(w.keyFile)
@@ -274,7 +274,7 @@ func TestOldAgentWithoutLinkIsNamed(t *testing.T) {
 func TestOrderIsNotSubmitted(t *testing.T) {
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, "", "1.0.0")
-	if err := w.plane.Machines().KeepAddress("m_"+strings.Repeat("c", 26), operator.Address{Name: "backup", Value: w.address()}); err != nil {
+	if err := w.plane.Machines().KeepAddress("m_"+strings.Repeat("c", 26), localstate.Address{Name: "backup", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 	submit := func(args ...string) []string { return append([]string{"order", "submit"}, args...) }
@@ -307,7 +307,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	w := newOrderWorld(t)
 	for _, m := range []wire.Machine{w.laptop, w.server} {
-		if err := w.plane.Machines().KeepAddress(m.ID, operator.Address{Name: m.Name, Value: w.address()}); err != nil {
+		if err := w.plane.Machines().KeepAddress(m.ID, localstate.Address{Name: m.Name, Value: w.address()}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -317,7 +317,7 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	}
 
 	w.laptop.Name, w.server.Name = "hidden", "laptop2"
-	if err := w.plane.Machines().KeepAddress(w.server.ID, operator.Address{Name: "laptop2", Value: w.address()}); err != nil {
+	if err := w.plane.Machines().KeepAddress(w.server.ID, localstate.Address{Name: "laptop2", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.NotFound || len(w.got) > 0 {
@@ -328,10 +328,10 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	w := newOrderWorld(t)
 	w.noRead = true
-	if err := w.plane.Machines().KeepAddress(w.server.ID, operator.Address{Name: "server", Value: w.address()}); err != nil {
+	if err := w.plane.Machines().KeepAddress(w.server.ID, localstate.Address{Name: "server", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.plane.Links().Save(t.Context(), operator.Link{Machine: w.laptop.ID, Name: "laptop", Host: "127.0.0.1"}); err != nil {
+	if err := w.plane.Links().Save(t.Context(), localstate.Link{Machine: w.laptop.ID, Name: "laptop", Host: "127.0.0.1"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].Machine != w.server.ID {

@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // submitted turns the orders of fleet order submit into results.
@@ -128,7 +128,7 @@ func (s *submitted) exit(ctx context.Context, o *wire.OrderRecord) (int, error) 
 	}
 	switch {
 	case !ended && errors.Is(s.stopped, context.Canceled):
-		return 0, batch.Interrupted("order", view.OrderName(*o))
+		return 0, batch.Interrupted("order", phrase.OrderName(*o))
 	case !ended:
 		return 0, s.stopped
 	}
@@ -145,5 +145,5 @@ func ranWhen(o wire.OrderRecord) string {
 	if o.StartedAt == nil {
 		return ""
 	}
-	return ", and it " + view.OrderTime(o, time.Now())
+	return ", and it " + phrase.OrderTime(o, time.Now())
 }

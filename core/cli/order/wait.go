@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type waitOptions struct {
@@ -67,7 +67,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if missing := found.Batch.Size - len(members); missing > 0 {
-		c.Notef("fleet: the plane lacked the orders for %s of this batch", view.Count(missing, "more machine", "more machines"))
+		c.Notef("fleet: the plane lacked the orders for %s of this batch", phrase.Count(missing, "more machine", "more machines"))
 		return &command.Exit{Status: fault.Partial}
 	}
 	return nil
@@ -86,9 +86,9 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		return batch.Interrupted("order", view.OrderName(o))
+		return batch.Interrupted("order", phrase.OrderName(o))
 	case within.Err() != nil:
-		return fault.New(fault.NotYet, "not_yet", "the order %s has not ended within %v: it is %s", view.OrderName(o), opts.timeout, view.OrderState(o))
+		return fault.New(fault.NotYet, "not_yet", "the order %s has not ended within %v: it is %s", phrase.OrderName(o), opts.timeout, phrase.OrderState(o))
 	default:
 		return err
 	}

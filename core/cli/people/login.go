@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -153,7 +153,7 @@ func printLogin(c *command.Call, me *wire.Whoami) {
 // LogIn starts a login session at a plane, and stores it.
 func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wire.Whoami, error) {
 	known, err := c.Factory.Dirs.OpenPlane(url)
-	if err != nil && !errors.Is(err, operator.ErrNoPlane) {
+	if err != nil && !errors.Is(err, localstate.ErrNoPlane) {
 		return nil, err
 	}
 	invite, err := opts.Invitation(c.Call)
@@ -166,15 +166,15 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 	roots := planeclient.SystemRoots
 	switch pin := cmdflags.GlobalsOf(c.Call).CAPin; {
 	case opts.Pin != "":
-		if roots, err = operator.RootsOfPin(ctx, url, opts.Pin); err != nil {
+		if roots, err = localstate.RootsOfPin(ctx, url, opts.Pin); err != nil {
 			return nil, err
 		}
 	case invite.Servers != nil && !cmdflags.GlobalsOf(c.Call).CAPinTyped:
-		if roots, err = operator.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
+		if roots, err = localstate.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
 			return nil, opts.explainAtSetup(err, invite.Servers)
 		}
 	case pin != "" && (known == nil || cmdflags.GlobalsOf(c.Call).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
-		if roots, err = operator.RootsOfPin(ctx, url, pin); err != nil {
+		if roots, err = localstate.RootsOfPin(ctx, url, pin); err != nil {
 			return nil, err
 		}
 	case known != nil:
@@ -271,27 +271,27 @@ func (opts *Login) planeURL(c *factory.Call, invited *invitation.Servers) (strin
 	selected := dirs.ResolvePlane(cmdflags.GlobalsOf(c.Call).Plane)
 	switch {
 	case given != "" && selected != "" && cmdflags.GlobalsOf(c.Call).PlaneGiven:
-		a, err := operator.NormalURL(given)
+		a, err := localstate.NormalURL(given)
 		if err != nil {
 			return "", err
 		}
-		if b, err := operator.NormalURL(selected); err != nil || a != b {
+		if b, err := localstate.NormalURL(selected); err != nil || a != b {
 			return "", fault.Usagef("URL is %s, but --plane is %s", given, selected)
 		}
 		return a, nil
 	case given != "":
-		return operator.NormalURL(given)
+		return localstate.NormalURL(given)
 	case invited != nil && !cmdflags.GlobalsOf(c.Call).PlaneGiven:
 		return invited.Plane, nil
 	case selected != "":
-		return operator.NormalURL(selected)
+		return localstate.NormalURL(selected)
 	}
 	p, err := c.Factory.Dirs.OpenPlane("")
-	if errors.Is(err, operator.ErrNoPlane) && opts.invite.TeamPin != "" {
+	if errors.Is(err, localstate.ErrNoPlane) && opts.invite.TeamPin != "" {
 		return "", fault.Usagef("the team of this invitation keeps its directory in git").
 			WithHint("check it out as ./team, and run: fleet team use team --invite-file %s", command.Quote(opts.InviteFile))
 	}
-	if errors.Is(err, operator.ErrNoPlane) {
+	if errors.Is(err, localstate.ErrNoPlane) {
 		return "", fault.Usagef("the first login needs a URL").
 			WithHint("the invitation of planed setup has it: fleet login --invite-file fleet.invite\nusage: %s", c.Usage)
 	}
@@ -321,7 +321,7 @@ func readInvite(c *command.Call, f string) (text []byte, err error) {
 	if f == "-" {
 		text, err = io.ReadAll(io.LimitReader(c.Input(), invitation.MaxSize+1))
 	} else {
-		text, err = operator.ReadInvitation(f)
+		text, err = localstate.ReadInvitation(f)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

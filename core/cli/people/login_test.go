@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
@@ -49,7 +49,7 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	defer srv.Close()
 	getenv := func(k string) string { return map[string]string{"HOME": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
-	if _, err := operator.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
+	if _, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
 		t.Fatal(err)
 	}
 	for _, warns := range []bool{true, false} { // only the first login switches from dana to mo, so only it warns

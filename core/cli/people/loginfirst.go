@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -57,7 +57,7 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 	if invited == nil {
 		return err
 	}
-	f := fault.Of(operator.DepotFault(err))
+	f := fault.Of(localstate.DepotFault(err))
 	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renew, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
@@ -105,7 +105,7 @@ func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url str
 	return nil
 }
 
-func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *operator.Plane, invited *invitation.Servers) error {
+func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, invited *invitation.Servers) error {
 	earlier, _ := c.Factory.Dirs.Depot() // the new choice replaces a damaged one
 	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
 	switch {
@@ -123,7 +123,7 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *operator.Pl
 }
 
 // teamToStart returns the directory of --new-team, or the one that the person agrees to, or "".
-func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *operator.Plane) (string, error) {
+func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
 	switch v := p.Team(); {
 	case opts.newTeam != "":
 		return cmdflags.TeamDir(c.Call, opts.newTeam)
@@ -152,7 +152,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *operator
 	return "", nil
 }
 
-func usualTeamDir(c *factory.Call, p *operator.Plane) (string, error) {
+func usualTeamDir(c *factory.Call, p *localstate.Plane) (string, error) {
 	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))
 	if err != nil {
 		return "", err

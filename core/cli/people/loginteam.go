@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -86,7 +86,7 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 	if err != nil {
 		return err
 	}
-	err = c.Factory.ChooseTeam(p, v, func(choice *operator.TeamChoice) {
+	err = c.Factory.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
 		choice.Dir = v.Dir
 		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()

@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func personCommand() *command.Command {
@@ -39,7 +39,7 @@ type personOptions struct {
 // checkName returns a usage error if the name of a person or token is malformed.
 func checkName(name string) error {
 	if wire.CheckName(name) != nil {
-		return fault.Usagef("%q: %s", view.Clean(name), wire.ErrName)
+		return fault.Usagef("%q: %s", phrase.Clean(name), wire.ErrName)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 		c.Notef("cancelled orders: %d", change.Orders)
 	}
 	for _, s := range change.SignerOn {
-		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", view.MachineName(s.Name, s.Machine), s.Key, command.Quote(view.MachineName(s.Name, s.Machine)))
+		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", phrase.MachineName(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineName(s.Name, s.Machine)))
 	}
 	if change.MoreSignerOn > 0 {
 		c.Notef("%d more machines still accept orders signed with this person's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)

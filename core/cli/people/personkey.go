@@ -4,7 +4,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func personKeyCommand() *command.Command {
@@ -17,7 +17,7 @@ func personKeyCommand() *command.Command {
 
 func checkFingerprint(fp, person string) error {
 	if !wire.IsFingerprint(fp) {
-		return fault.Usagef("%q is not a fingerprint of the form SHA256:…", view.Clean(fp)).WithHint("fleet person key ls %s lists them", person)
+		return fault.Usagef("%q is not a fingerprint of the form SHA256:…", phrase.Clean(fp)).WithHint("fleet person key ls %s lists them", person)
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // maxKey is the maximum size of a public key file, in bytes.
@@ -74,7 +74,7 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 		return "", fmt.Errorf("cannot read the public key: %w", err)
 	}
 	key := string(textfile.Decode(b))
-	name := view.Clean(file)
+	name := phrase.Clean(file)
 	switch {
 	case len(b) > maxKey:
 		return "", fault.Usagef("%s is not a public key: it is larger than %d bytes", name, maxKey)

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func personShowCommand() *command.Command {
@@ -49,10 +49,10 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 func describePerson(out *command.Text, p wire.Person) error {
 	w, flush := out.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
-	row("name", "%s", view.Clean(p.Name))
-	row("role", "%s", view.Clean(p.Role))
+	row("name", "%s", phrase.Clean(p.Name))
+	row("role", "%s", phrase.Clean(p.Role))
 	if p.LockedAt != nil {
-		row("locked", "at %s by %s", p.LockedAt.Shown(), view.Clean(p.LockedBy))
+		row("locked", "at %s by %s", p.LockedAt.Shown(), phrase.Clean(p.LockedBy))
 	}
 	row("since", "%s", p.CreatedAt.Shown())
 	if p.LastLogin != nil {
@@ -60,7 +60,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 	}
 	row("sessions", "%d", p.Sessions)
 	if len(p.Tokens) > 0 {
-		row("tokens", "%s", view.Clean(strings.Join(p.Tokens, ", ")))
+		row("tokens", "%s", phrase.Clean(strings.Join(p.Tokens, ", ")))
 	}
 	if p.Machines != nil {
 		row("machines", "%d", *p.Machines)
@@ -73,7 +73,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
 			used += ", cannot sign changes until " + k.VouchesAt.Shown()
 		}
-		row("key", "%s %s, %s", view.Clean(k.Type), view.Clean(k.Fingerprint), used)
+		row("key", "%s %s, %s", phrase.Clean(k.Type), phrase.Clean(k.Fingerprint), used)
 	}
 	return flush()
 }

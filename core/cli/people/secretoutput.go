@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // secretOutput is the value of --out, which says where a command writes a new secret.
@@ -29,9 +29,9 @@ func (o secretOutput) check(c *command.Call) error {
 		return fault.Usagef("--out - and --json cannot both write to standard output")
 	case o.path == "-":
 		return nil
-	case operator.Exists(o.path):
+	case localstate.Exists(o.path):
 		return fault.Usagef("%s exists already", o.path).WithHint("--out needs a new file")
-	case !operator.Exists(filepath.Dir(o.path)):
+	case !localstate.Exists(filepath.Dir(o.path)):
 		return fault.Usagef("--out: no such directory: %s", filepath.Dir(o.path))
 	}
 	return nil

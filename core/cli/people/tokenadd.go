@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // tokenScopes lists the valid token scopes.
@@ -58,7 +58,7 @@ func (o tokenAddOptions) check(c *command.Call) error {
 	}
 	for _, scope := range o.scopes() {
 		if !slices.Contains(tokenScopes, scope) {
-			return fault.Usagef("--scope: %q is not one of %s", view.Clean(scope), strings.Join(tokenScopes, ", "))
+			return fault.Usagef("--scope: %q is not one of %s", phrase.Clean(scope), strings.Join(tokenScopes, ", "))
 		}
 	}
 	if o.expires <= 0 {

@@ -12,12 +12,12 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 const schemaReleases = "fleet.releases/v1"
@@ -129,7 +129,7 @@ func count(n int, shade termtable.Shade) termtable.Cell {
 	return termtable.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]termtable.Shade{standing.Current: termtable.Good, standing.Behind: termtable.Warning, standing.Ahead: termtable.Warning, standing.Failed: termtable.Bad, standing.Unhealthy: termtable.Bad}
+var shades = map[string]termtable.Shade{releasestate.Current: termtable.Good, releasestate.Behind: termtable.Warning, releasestate.Ahead: termtable.Warning, releasestate.Failed: termtable.Bad, releasestate.Unhealthy: termtable.Bad}
 
 func machineTable(r planner.Summary) *termtable.Grid {
 	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
@@ -155,11 +155,11 @@ func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, with
 		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
 			what += " for " + v.For.String()
 		}
-		lines = append(lines, view.Clean(what+" "+history.StateWords(v.State)+whereToLook(v)))
+		lines = append(lines, phrase.Clean(what+" "+history.StateWords(v.State)+whereToLook(v)))
 	}
 	for _, g := range groupMachines(r) {
 		if withMachines {
-			lines = append(lines, r.Name+": "+g.words+": "+view.Names(g.names))
+			lines = append(lines, r.Name+": "+g.words+": "+phrase.Names(g.names))
 		}
 	}
 	if withMachines {
@@ -183,7 +183,7 @@ func versionsInUse(r planner.Summary) (lines []string) {
 		}
 	}
 	for _, version := range slices.Sorted(maps.Keys(names)) {
-		lines = append(lines, view.Clean(r.Name+"="+version+" is on "+view.Names(names[version])))
+		lines = append(lines, phrase.Clean(r.Name+"="+version+" is on "+phrase.Names(names[version])))
 	}
 	return lines
 }
@@ -220,22 +220,22 @@ type group struct {
 func groupMachines(r planner.Summary) (groups []group) {
 	index := map[string]int{}
 	for _, m := range r.Machines {
-		if m.State == standing.Current && m.Why == "" {
+		if m.State == releasestate.Current && m.Why == "" {
 			continue
 		}
 		words := m.State
-		if m.Presence != wire.Present && m.State == standing.Behind {
+		if m.Presence != wire.Present && m.State == releasestate.Behind {
 			words += " and away"
 		}
 		if m.Why != "" {
-			words += " (" + view.Clean(m.Why) + ")"
+			words += " (" + phrase.Clean(m.Why) + ")"
 		}
 		if _, has := index[words]; !has {
 			index[words] = len(groups)
 			groups = append(groups, group{words: words})
 		}
 		g := &groups[index[words]]
-		g.names = append(g.names, view.Clean(m.Name))
+		g.names = append(g.names, phrase.Clean(m.Name))
 	}
 	return groups
 }

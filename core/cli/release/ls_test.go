@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -18,7 +18,7 @@ func TestUnhealthyVersionNamesRollback(t *testing.T) {
 		t.Errorf("want no remedy for healthy machines, got %q", got)
 	}
 	back := &planner.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
-	r.Machines = []planner.MachineSummary{{Name: "k1", State: standing.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Back: back}}
+	r.Machines = []planner.MachineSummary{{Name: "k1", State: releasestate.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Back: back}}
 	if got, want := remedies(advice.Caller{Role: wire.RoleOwner}, r), []string{"k1 is unhealthy", "    to install till once more: fleet release sync till --again k1", "    if the version is the cause, return k1, k2 from v3 to v2: fleet release back till --all"}; !slices.Equal(got, want) {
 		t.Errorf("want %q, got %q", want, got)
 	}

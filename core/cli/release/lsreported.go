@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
@@ -30,7 +30,7 @@ type reportedMachine struct {
 	ID       string `json:"id"`
 	Name     string `json:"name"`
 	Presence string `json:"presence"`
-	State    string `json:"state,omitempty"` // standing.Unhealthy or empty
+	State    string `json:"state,omitempty"` // releasestate.Unhealthy or empty
 	Version  string `json:"version"`
 	wire.MachineRef
 }
@@ -84,7 +84,7 @@ func byRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease
 			}
 			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Version: has.Version, MachineRef: wire.RefTo(m.ID, m.Name)}
 			if has.Unhealthy {
-				one.State = standing.Unhealthy
+				one.State = releasestate.Unhealthy
 			}
 			having[has.Name] = append(having[has.Name], one)
 		}

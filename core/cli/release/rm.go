@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 const schemaChange = "fleet.release/v1"
@@ -84,10 +84,10 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	if c.WantsJSON() {
 		err = c.Print(newChangeDoc(sent.Version))
 	} else {
-		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, view.Count(told, "machine has", "machines have"))
+		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.Count(told, "machine has", "machines have"))
 	}
 	if missed > 0 {
-		return fault.New(fault.Partial, "partial", "%s no order to forget %s", view.Count(missed, "machine has", "machines have"), r.Name).
+		return fault.New(fault.Partial, "partial", "%s no order to forget %s", phrase.Count(missed, "machine has", "machines have"), r.Name).
 			WithSteps(remedy.Fix("to try again", "release", "sync"))
 	}
 	return err

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // drillBack is the extra time, beyond --timeout, that fleet allows for a drill to restore the old gate token.
@@ -62,7 +62,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	case r.State != wire.RotationDrilled:
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
 	case len(r.Missed) > 0:
-		count := view.Count(len(r.Missed), "machine or other client", "machines or other clients")
+		count := phrase.Count(len(r.Missed), "machine or other client", "machines or other clients")
 		exit := fault.Partial
 		if !slices.ContainsFunc(r.Missed, func(s wire.RotationStraggler) bool { return !isAway(s) }) {
 			exit = fault.NotYet

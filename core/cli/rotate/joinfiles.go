@@ -7,17 +7,17 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/joinfiles"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/staleimages"
 )
 
 // warnOfJoinFiles names the images and admissions that a rotation will make outdated, and returns all that it has found.
 // The call must not be silenced. A failure does not stop the rotation, which can be urgent.
-func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *operator.Plane, client *planeclient.Client, kind string, opts rolloutOptions) joinfiles.Files {
+func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, kind string, opts rolloutOptions) staleimages.Files {
 	if opts.status || opts.abort {
-		return joinfiles.Files{}
+		return staleimages.Files{}
 	}
-	files, err := joinfiles.Find(ctx, factory.TeamSession(c, plane, ""), client)
+	files, err := staleimages.Find(ctx, factory.TeamSession(c, plane, ""), client)
 	// The rotation itself reports a plane that is away or wants a login.
 	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
 		c.Notef("fleet: warning: cannot tell which images and admissions contain the current %s: %s", materialName(kind), err)

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // Cron mails whatever a job prints, and ignores its exit code. With --quiet, a rotation therefore prints only its error
@@ -56,7 +56,7 @@ func (l *failureLog) around(do fanout.Do) fanout.Do {
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.lines = append(l.lines, one.Label()+": "+view.Clean(err.Error()))
+			l.lines = append(l.lines, one.Label()+": "+phrase.Clean(err.Error()))
 		}
 		return outcome, err
 	}

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // This file has what fleet rotate gate, url and ca share. Each rolls out a new version of some material that all
@@ -61,7 +61,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 	case modes > 0 && o.toSet:
 		return fault.Usagef("--to cannot be used with --status, --resume or --abort")
 	case modes == 0 && kind != wire.MaterialGate && !o.toSet && len(o.leave) == 0:
-		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", view.RotateVerb(kind))
+		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", phrase.RotateVerb(kind))
 	case len(o.leave) > 0 && (o.status || o.abort):
 		return fault.Usagef("--leave has no effect with --status or --abort")
 	case o.status && o.quiet:
@@ -228,7 +228,7 @@ func steerRotation(ctx context.Context, client *planeclient.Client, m mover, opt
 	case opts.resumes(kind) && r.State != wire.RotationRunning:
 		to := map[string]string{wire.MaterialURL: " --to URL", wire.MaterialTrust: " --to PIN"}[kind]
 		return r, fault.New(fault.Refused, wire.CodeConflict, "no rotation of the %s is running", materialName(kind)).
-			WithHint("fleet rotate %s%s starts one", view.RotateVerb(kind), to)
+			WithHint("fleet rotate %s%s starts one", phrase.RotateVerb(kind), to)
 	case len(leave) == 0:
 		return r, nil
 	}
@@ -303,6 +303,6 @@ func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
 	if r.Problem != "" {
 		words = r.Problem
 	}
-	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, view.Clean(words)).
-		WithHint("fleet rotate %s --resume continues to wait; --leave skips a straggler; --abort returns to the previous version", view.RotateVerb(r.Kind))
+	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Clean(words)).
+		WithHint("fleet rotate %s --resume continues to wait; --leave skips a straggler; --abort returns to the previous version", phrase.RotateVerb(r.Kind))
 }

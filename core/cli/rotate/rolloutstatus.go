@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 func showRotation(c *command.Call, r wire.MaterialRotation) error {
@@ -42,14 +42,14 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 // stepLine describes a rotation on one line.
 func stepLine(r wire.MaterialRotation) string {
 	if r.State != wire.RotationRunning {
-		return fmt.Sprintf("%s: %s, version %d", view.RotateVerb(r.Kind), r.State, r.Version)
+		return fmt.Sprintf("%s: %s, version %d", phrase.RotateVerb(r.Kind), r.State, r.Version)
 	}
 	from, to := r.From, r.To
 	if r.Back {
 		from, to = to, from
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s, version %d to %d", view.RotateVerb(r.Kind), r.Step, from, to)
+	fmt.Fprintf(&b, "%s: %s, version %d to %d", phrase.RotateVerb(r.Kind), r.Step, from, to)
 	switch {
 	case r.Drill && r.Back:
 		b.WriteString(" (drill, returning to the previous version)")
@@ -75,7 +75,7 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 			w.Printf(", last check %s", s.LastCheck.Shown())
 		}
 		if s.Uses > 0 {
-			w.Printf(", %s of the version that is being replaced", view.Count(int(s.Uses), "use", "uses"))
+			w.Printf(", %s of the version that is being replaced", phrase.Count(int(s.Uses), "use", "uses"))
 		}
 		if s.Left {
 			w.Printf("  (named with --leave)")
@@ -110,9 +110,9 @@ func stragglerNames(all []wire.RotationStraggler) string {
 
 func stragglerName(s wire.RotationStraggler) string {
 	if s.Endpoint != "" {
-		return "unknown callers of " + view.Clean(s.Endpoint)
+		return "unknown callers of " + phrase.Clean(s.Endpoint)
 	}
-	return view.MachineName(s.Name, s.Machine)
+	return phrase.MachineName(s.Name, s.Machine)
 }
 
 // materialName returns the human-readable name of a material kind, such as "gate token".

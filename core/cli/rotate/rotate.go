@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // rotateWait is the default value for --timeout.
@@ -137,13 +137,13 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 		return rotated(m, "not old enough to rotate"), nil
 	}
 	if b := wire.FindBlocker(m.Readiness.Blockers, wire.CodeDiskForgets); b != nil {
-		name := view.MachineName(m.Name, m.ID)
+		name := phrase.MachineName(m.Name, m.ID)
 		return failed, fault.New(fault.Refused, b.Code, "%s does not rotate, because its next boot would lock it out: %s", name, b.Detail).
-			WithHint("%s\nthe request stays open, and the machine follows it afterwards", view.RemedyOf(*b, name))
+			WithHint("%s\nthe request stays open, and the machine follows it afterwards", phrase.RemedyOf(*b, name))
 	}
 	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status
 		words, hint := reasonForDelay(m)
-		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s does not rotate: %s", one.Label(), view.Clean(words)).WithHint("%s", view.Clean(hint))
+		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s does not rotate: %s", one.Label(), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
 	}
 	if !r.opts.wait {
 		return unrotated(m, asked), nil
@@ -155,7 +155,7 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	switch {
 	case err == nil && r.opts.kind != "" && m.Credential.Kind != r.opts.kind:
 		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s now has a credential of kind %s",
-			view.MachineName(m.Name, m.ID), m.Credential.Kind)
+			phrase.MachineName(m.Name, m.ID), m.Credential.Kind)
 	case err == nil:
 		return rotated(m, ""), nil
 	case ctx.Err() != nil || fault.Of(err).Exit != fault.NotYet:
@@ -170,7 +170,7 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 
 // cannotRotate reports whether a machine needs a person before it can rotate.
 func cannotRotate(m wire.Machine) bool {
-	return rotationBlocker(m) != nil || view.UsedOldGeneration(m) || isStuck(m)
+	return rotationBlocker(m) != nil || phrase.UsedOldGeneration(m) || isStuck(m)
 }
 
 // stuckAfter is shorter than the time between two nightly jobs.
@@ -258,13 +258,13 @@ const requestStaysOpen = "the request stays open; fleet show displays it"
 
 // reasonForDelay returns the reason why a machine has not rotated yet, and a hint for the person.
 func reasonForDelay(m wire.Machine) (words, hint string) {
-	name := command.Quote(view.MachineName(m.Name, m.ID))
+	name := command.Quote(phrase.MachineName(m.Name, m.ID))
 	switch b := rotationBlocker(m); {
 	case b != nil && b.Code == "certificate_unusable":
-		return "it " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
+		return "it " + b.Detail, phrase.RemedyOf(*b, phrase.MachineName(m.Name, m.ID))
 	case b != nil:
-		return "it cannot save its new credential: " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
-	case view.UsedOldGeneration(m):
+		return "it cannot save its new credential: " + b.Detail, phrase.RemedyOf(*b, phrase.MachineName(m.Name, m.ID))
+	case phrase.UsedOldGeneration(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", m.ID)
 	case isStuck(m):
@@ -282,8 +282,8 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 func notRotated(m wire.Machine, limit time.Duration) error {
 	words, hint := reasonForDelay(m)
 	code := "not_yet"
-	if view.UsedOldGeneration(m) {
+	if phrase.UsedOldGeneration(m) {
 		code = wire.CodeBehind
 	}
-	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, view.MachineName(m.Name, m.ID), view.Clean(words)).WithHint("%s", view.Clean(hint))
+	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, phrase.MachineName(m.Name, m.ID), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
 }

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // signedOptions are the options of fleet rotate url and fleet rotate ca.
@@ -70,7 +70,7 @@ type signedMover struct {
 	newValue string // the new URL or root certificate
 	opts     signedOptions
 	call     *factory.Call
-	plane    *operator.Plane
+	plane    *localstate.Plane
 	client   *planeclient.Client
 
 	signed    *wire.Statement     // the statement that this command has signed, if any
@@ -95,7 +95,7 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 	if r.State == wire.RotationRunning {
 		if r.Back || !hasValue(s.material, r.ToValue, s.newValue) {
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialName(s.material)).
-				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", view.RotateVerb(s.material))
+				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateVerb(s.material))
 		}
 		if s.material == wire.MaterialURL { // the person typed this URL, so remember it for a later --resume
 			return true, s.plane.KeepURLs(ctx, s.newValue)
@@ -195,7 +195,7 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 	// fleet therefore signs only a value that it already trusts.
 	if s.material == wire.MaterialURL {
 		if r.FromValue != s.plane.URL() {
-			return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: the plane reports %s as its previous URL, but fleet uses %s", view.Clean(r.FromValue), s.plane.URL()).
+			return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Clean(r.FromValue), s.plane.URL()).
 				WithHint("if that URL belongs to your plane, log in with fleet login %s, and run this command again", command.Quote(r.FromValue))
 		}
 		return s.sign(ctx, r, r.FromValue, req)

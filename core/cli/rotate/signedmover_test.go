@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // To abort a rotation, fleet signs the previous URL or roots, which the plane reports. A compromised plane must not
@@ -19,7 +19,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 	defer server.Close()
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	env := map[string]string{"HOME": t.TempDir()}
-	dirs := operator.DirsOf(func(name string) string { return env[name] })
+	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	known, err := dirs.SaveLogin(t.Context(), server.URL, string(roots), "SHA256:abc", wire.LoginAnswer{Token: "fs_session", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)

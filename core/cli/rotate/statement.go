@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // This file creates the signed statements that announce a plane's new URL or root certificate.
@@ -76,7 +76,7 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 		}
 	}
 	if len(unknown) > 0 {
-		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", view.Clean(strings.Join(unknown, ", "))).
+		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", phrase.Clean(strings.Join(unknown, ", "))).
 			WithHint("if they all belong to your plane, run %s", command.Quote(again...))
 	}
 	return nil

@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type forwardOptions struct {
@@ -230,7 +230,7 @@ func (f *forwarding) announce(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
 		doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target}
-		return f.call.Print(view.About(machine, f.name, doc))
+		return f.call.Print(phrase.About(machine, f.name, doc))
 	}
 	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.name, target)
 	return err

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // reverseSpec is one argument of fleet forward --reverse.
@@ -49,7 +49,7 @@ func parseReverse(word string) (reverseSpec, error) {
 	if !strings.Contains(s.listen, ":") {
 		s.listen = "127.0.0.1:" + s.listen
 	}
-	if _, err := place.Loopback(s.listen); err != nil {
+	if _, err := agentpath.Loopback(s.listen); err != nil {
 		return bad("the machine can listen only on a loopback port or a socket, and TARGET must not include a host")
 	}
 	return s, nil
@@ -103,7 +103,7 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
-	return f.call.Show(view.About(machine, f.name, doc), nil, func() error {
+	return f.call.Show(phrase.About(machine, f.name, doc), nil, func() error {
 		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.name, l.Address, s.target)
 		return err
 	})

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -55,7 +55,7 @@ func parseForward(word string) (forwardSpec, error) {
 		if s.bind == "localhost" {
 			s.bind = "127.0.0.1"
 		}
-		if _, err := place.Loopback(net.JoinHostPort(s.bind, "0")); err != nil {
+		if _, err := agentpath.Loopback(net.JoinHostPort(s.bind, "0")); err != nil {
 			return bad("BIND must be a loopback address")
 		}
 		port, target, ok := strings.Cut(after, ":")

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 type rshOptions struct {
@@ -104,7 +104,7 @@ func runRsh(ctx context.Context, c *factory.Call, via reach.Reach, opts rshOptio
 		if err != nil {
 			return err
 		}
-		machine.Link = &operator.Link{Account: id.Account}
+		machine.Link = &localstate.Link{Account: id.Account}
 		if err := checkRshMachine(machine, word, users); err != nil {
 			return err
 		}

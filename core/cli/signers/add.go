@@ -14,20 +14,20 @@ import (
 	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/command/limitflags"
+	"fleet.example/fleet/core/command/keylimitflags"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type addOptions struct {
 	keyFile    string
 	keyFileSet bool
-	narrowing  limitflags.Narrowing
+	narrowing  keylimitflags.Narrowing
 	orOrder    agentmaint.Options
 }
 
@@ -115,7 +115,7 @@ func (a signersAddition) needsLimits() bool {
 	return !a.allOrdersOnly() && len(signerfile.OfKind(a.keys, wire.SignerFull)) < len(a.keys)
 }
 
-func (a signersAddition) add(ctx context.Context, link operator.Link) error {
+func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 	args, input := a.command()
 	if a.needsLimits() {
 		args = append(args, compat.RefusedWithoutLimits)

@@ -22,9 +22,9 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // signersDoc is what fleet signers ls prints for one machine. It extends wire.Signers.
@@ -164,7 +164,7 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 }
 
 // signersOverSSH returns the signers of a linked machine.
-func signersOverSSH(ctx context.Context, installer *install.Env, link operator.Link) ([]wire.Signer, error) {
+func signersOverSSH(ctx context.Context, installer *install.Env, link localstate.Link) ([]wire.Signer, error) {
 	out, err := installer.Agentd(ctx, link, nil, "signers", "ls", "--json")
 	if err != nil {
 		return nil, err
@@ -243,7 +243,7 @@ func (d signersDoc) asOf() string {
 	if !d.Reported {
 		return "now"
 	}
-	return view.Age(d.AgeS) + " ago"
+	return phrase.Age(d.AgeS) + " ago"
 }
 
 func (s listedSigner) rights() string {

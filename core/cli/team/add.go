@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/command/limitflags"
+	"fleet.example/fleet/core/command/keylimitflags"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -27,7 +27,7 @@ import (
 type addOptions struct {
 	team.Addition
 	keyFile    string
-	narrowing  limitflags.Narrowing
+	narrowing  keylimitflags.Narrowing
 	on         []string
 	invite     string
 	keepLimits bool
@@ -145,7 +145,7 @@ func (opts *addOptions) checkInvite(v *teamdir.View) error {
 }
 
 // changeList writes the next list, unless it would be the same. It returns what the person does next.
-func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *operator.Plane, keys []wire.Signer) (next string, err error) {
+func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *localstate.Plane, keys []wire.Signer) (next string, err error) {
 	editor, err := team.Edit(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey))
 	if err != nil {
 		return "", err

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -100,7 +100,7 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 }
 
 // inviteComputer writes the invitation, if there is one, and says what the new computer runs.
-func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, p *operator.Plane, key wire.Signer) error {
+func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invite != "":
 		file := &invitationFile{path: opts.invite, member: v.SignerName(key.Fingerprint), keys: []wire.Signer{key}, signKey: opts.sync.OrOrder.SignKey}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -24,7 +24,7 @@ func (opts *addOptions) limitFlags() command.Flags {
 }
 
 // checkLimits refuses limits that the team or the member cannot have.
-func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error {
+func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) error {
 	isLimited := func(key wire.Signer) bool { return key.Kind() != wire.SignerFull }
 	if len(opts.on) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccess) {
 		if opts.Admin {
@@ -50,7 +50,7 @@ func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error
 }
 
 // limitToMachines applies --on.
-func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p *operator.Plane, keys []wire.Signer) ([]wire.Signer, error) {
+func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p *localstate.Plane, keys []wire.Signer) ([]wire.Signer, error) {
 	if len(opts.on) == 0 {
 		return keys, nil
 	}
@@ -121,7 +121,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 }
 
 // updatePlane gives a member who can log in already the role and the limits of the list.
-func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *operator.Plane, change team.RightsChange) error {
+func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
 	if !p.Team().Mode().IsUpgraded() || opts.invite != "" && !demote { // the invitation does the rest
 		return nil

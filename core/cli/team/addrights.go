@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -48,7 +48,7 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 }
 
 // printRights prints an existing member's keys before and after the change.
-func (opts *addOptions) printRights(c *factory.Call, p *operator.Plane, change team.RightsChange) error {
+func (opts *addOptions) printRights(c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	if len(change.Before) == 0 || c.WantsJSON() {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -61,7 +61,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	if err := opts.confirm(ctx, c.Call); err != nil {
 		return err
 	}
-	err = c.Factory.ChooseTeam(p, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = c.Factory.ChooseTeam(p, p.Team(), func(choice *localstate.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}

@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )
 
 // SyncApproved leaves an order with the team's lists for machines that have just been approved or admitted, because their
 // bundle may be old (R49). An approval itself has no room for them. It does not wait for the machines.
-func SyncApproved(ctx context.Context, c *factory.Call, p *operator.Plane, machines []lookup.Machine) error {
+func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.Lists().Deliverable()
 	if inForce == nil || len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0 {
 		return err // every bundle of the team has that list

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -18,7 +18,7 @@ const maxAsked = 16
 
 // fetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
 // A party that does not answer causes only a note. The editor verifies each list.
-func fetchLists(ctx context.Context, e *installenv.Env, p *operator.Plane, signKey string) error {
+func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, signKey string) error {
 	inForce, _ := p.Lists().InForce() // without lists, the directory needs its repair first
 	if inForce == nil {
 		return nil
@@ -39,7 +39,7 @@ func fetchLists(ctx context.Context, e *installenv.Env, p *operator.Plane, signK
 
 type fetch struct {
 	env     *installenv.Env
-	plane   *operator.Plane
+	plane   *localstate.Plane
 	inForce *teamlist.InForce
 	lists   []teamlist.File // not verified
 }

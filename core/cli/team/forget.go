@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/system/rmtree"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -112,7 +112,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 }
 
 // goBack gives the planes the machines that the team had at a time, and returns the view of that time.
-func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*operator.Plane, to time.Time) (*teamdir.View, error) {
+func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
 	earlier, err := team.StateAt(c.Factory.Dirs, v, to)
 	if err != nil {
 		return nil, err
@@ -130,12 +130,12 @@ func forgottenDir(c *factory.Call, typed string) (string, error) {
 	if typed != "" {
 		return cmdflags.TeamDir(c.Call, typed)
 	}
-	var choice operator.TeamChoice
+	var choice localstate.TeamChoice
 	p, err := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if err == nil {
 		choice, err = p.Membership().Choice()
 	}
-	if errors.Is(err, operator.ErrNoPlane) || err == nil && choice.Dir == "" {
+	if errors.Is(err, localstate.ErrNoPlane) || err == nil && choice.Dir == "" {
 		return "", fault.New(fault.NotFound, "no_team", "this computer has chosen no team").WithSteps(remedy.Remove("if FLEET_TEAM has named one, run", "team", "forget", "DIR").
 			Destroying("this computer's record of the team").WithPlaceholder())
 	}

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -26,21 +26,21 @@ type invitationFile struct {
 }
 
 func checkInvitePath(path string) error {
-	if operator.Exists(path) {
+	if localstate.Exists(path) {
 		return fault.Usagef("--invite must name a new file, and %q exists", path).
 			WithSteps(
 				remedy.Fix("if an interrupted run has written it, it works; to finish that run", "team", "sync"),
 				remedy.Fix("for a new invitation, name another file"),
 			)
 	}
-	if path == "-" || !operator.Exists(filepath.Dir(path)) {
+	if path == "-" || !localstate.Exists(filepath.Dir(path)) {
 		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", path)
 	}
 	return nil
 }
 
 // writeWithAccess first lets the member into the plane.
-func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p
 }
 
 // write records the invitation for the team, and writes the file. "atPlane" is empty if the plane knows the keys.
-func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *operator.Plane, atPlane secret.Text) (err error) {
+func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localstate.Plane, atPlane secret.Text) (err error) {
 	var fingerprints []string
 	for _, key := range f.keys {
 		fingerprints = append(fingerprints, key.Fingerprint)
@@ -93,7 +93,7 @@ func (f *invitationFile) explain(c *command.Call) {
 
 // storeOrGoOn uploads a change before the steps that depend on it. An unreachable depot is not an error, but a conflict
 // is.
-func storeOrGoOn(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+func storeOrGoOn(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if err := c.Factory.Store(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
 		return err
 	}

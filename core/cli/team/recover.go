@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -60,7 +60,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	err = f.ChooseTeam(p, v, func(choice *operator.TeamChoice) {
+	err = f.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
 		choice.Dir = v.Dir
 		if opts.keyFile != "" {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.keyFile}}.Absolute().Args()
@@ -86,7 +86,7 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.R
 		return nil, nil, err
 	}
 	known, _ := f.Dirs.OpenPlane("") // it only helps to choose among several keys
-	known = cmp.Or(known, new(operator.Plane))
+	known = cmp.Or(known, new(localstate.Plane))
 	signer, done, err := keyring.Login(c.Call, "--key", opts.keyFile, known)
 	if err != nil {
 		return nil, nil, err

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -67,7 +67,7 @@ func printRemains(out *command.Text, remains team.Remains) {
 }
 
 // findRemains asks the plane and the built-in depot.
-func findRemains(ctx context.Context, c *factory.Call, p *operator.Plane) (r team.Remains, err error) {
+func findRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (r team.Remains, err error) {
 	if !team.CanRemain(p.Team()) {
 		return r, nil
 	}

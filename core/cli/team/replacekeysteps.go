@@ -19,9 +19,9 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // keyReplacement has the steps of fleet team replace-key. Each signs with the key of the present login, and can be repeated.
@@ -29,7 +29,7 @@ type keyReplacement struct {
 	team.Replacement
 	build installenv.Build
 	call  *factory.Call
-	plane *operator.Plane
+	plane *localstate.Plane
 }
 
 // session prints only warnings, because the notes about a removal do not fit a member who stays.
@@ -69,10 +69,10 @@ func (r *keyReplacement) check(ctx context.Context) error {
 	}
 	var lost []string
 	for _, o := range work.waiting {
-		lost = append(lost, view.OrderName(o))
+		lost = append(lost, phrase.OrderName(o))
 	}
 	if len(lost) > 0 {
-		r.call.Notef("fleet: warning: these waiting orders end with the old key: %s", view.Names(lost))
+		r.call.Notef("fleet: warning: these waiting orders end with the old key: %s", phrase.Names(lost))
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	if file == "" {
 		return nil
 	}
-	addKey := func(choice *operator.TeamChoice) { choice.SSHArgs = operator.WithIdentity(choice.SSHArgs, file) }
+	addKey := func(choice *localstate.TeamChoice) { choice.SSHArgs = localstate.WithIdentity(choice.SSHArgs, file) }
 	if err := f.ChooseTeam(r.plane, r.plane.Team(), addKey); err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -33,7 +33,7 @@ type restoredServer struct {
 	invited   invitation.Invitation
 	key       wire.Signer
 	depot     depot.BuiltIn
-	plane     *operator.Plane
+	plane     *localstate.Plane
 	from      team.Restored
 	accepted  []risk
 	otherPin  string // of the backup's root, if this computer does not trust that root yet
@@ -163,7 +163,7 @@ func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 		return err
 	}
 	if claimErr != nil && r.usesDepot() {
-		return operator.DepotFault(claimErr)
+		return localstate.DepotFault(claimErr)
 	}
 	if r.usesDepot() {
 		r.from = team.Restored{Saved: state.Saved, IsOpen: !state.Restored}
@@ -174,7 +174,7 @@ func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 func (r *restoredServer) claimPlane(ctx context.Context) (state wire.RestoreState, err error) {
 	roots := r.plane.RootsPEM()
 	if r.otherPin != "" {
-		if roots, err = operator.RootsOfPin(ctx, r.plane.URL(), r.otherPin); err != nil {
+		if roots, err = localstate.RootsOfPin(ctx, r.plane.URL(), r.otherPin); err != nil {
 			return state, err
 		}
 	}
@@ -250,14 +250,14 @@ func (r *restoredServer) sendList(ctx context.Context) error {
 		return err
 	}
 	if err := run.sendToDepot(ctx); err != nil {
-		return operator.DepotFault(err)
+		return localstate.DepotFault(err)
 	}
 	v := r.plane.Team()
 	state, err := r.depot.TeamState(ctx, v.List.Team)
 	if err == nil && v.Mode().HasChain() && state.List != string(v.Chain.Pin) {
 		return fault.New(fault.Refused, "depot_refused", "the depot has not taken the team's list, so the server stays closed").WithSteps(remedy.Look("for details", "team", "status"))
 	}
-	return operator.DepotFault(err)
+	return localstate.DepotFault(err)
 }
 
 func (r *restoredServer) openDepot(ctx context.Context) error {
@@ -266,7 +266,7 @@ func (r *restoredServer) openDepot(ctx context.Context) error {
 		r.call.Notef("fleet: warning: the server's depot, which the team does not use, stays closed: %s", err)
 		return nil
 	}
-	return operator.DepotFault(err)
+	return localstate.DepotFault(err)
 }
 
 func noteRaise(c *command.Call, raised *wire.RaisedPerson) {

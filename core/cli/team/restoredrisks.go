@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // risk is a reason to keep a restored server closed. A person accepts each risk by its name, so that neither a habit nor the
@@ -78,7 +78,7 @@ func (r *restoredServer) passOn() remedy.Step {
 }
 
 // checkRoot keeps a computer from returning silently to a root that the team has replaced.
-func (r *restoredServer) checkRoot(ctx context.Context, p *operator.Plane) error {
+func (r *restoredServer) checkRoot(ctx context.Context, p *localstate.Plane) error {
 	pin := r.invited.Servers.CAPin
 	client, err := r.call.Factory.AnonymousClient(p.URL(), p.RootsPEM())
 	if err != nil {
@@ -122,14 +122,14 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if len(ahead) == 0 {
 		return nil
 	}
-	refusal := fault.New(fault.Refused, "team_list_older", "this computer has missed a change of the team that has reached %s", view.Names(ahead))
+	refusal := fault.New(fault.Refused, "team_list_older", "this computer has missed a change of the team that has reached %s", phrase.Names(ahead))
 	if slices.Contains(r.witnesses.Dropped, r.key.Fingerprint) {
 		return refusal.WithSteps(r.passOn())
 	}
 	if r.accepts(riskLostChange) {
 		return r.replaceLostList(ctx)
 	}
-	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), view.PullHint))...).AddSteps(r.passOn())
+	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), phrase.PullHint))...).AddSteps(r.passOn())
 	// fleet team merge is no remedy: it fetches the list without the team's new key, and the depot's directory then stays locked.
 	for _, limit := range r.limitsOfReplacement() {
 		refusal = refusal.AddSteps(remedy.Look(limit))
@@ -182,7 +182,7 @@ func (r *restoredServer) checkMachinesBack() error {
 	if len(missing) == 0 || r.accepts(riskAbsentMachines) {
 		return nil
 	}
-	return fault.New(fault.NotYet, "machines_not_back", "these machines are not back yet, and may know of a removal that this computer has missed: %s", view.Names(missing)).
+	return fault.New(fault.NotYet, "machines_not_back", "these machines are not back yet, and may know of a removal that this computer has missed: %s", phrase.Names(missing)).
 		WithSteps(
 			remedy.Fix(staysClosed+"; try again in a few minutes"),
 			r.accepting(riskAbsentMachines, "if you are sure that nobody has changed the team since your last command, run"),

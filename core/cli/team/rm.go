@@ -20,10 +20,10 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type removeOptions struct {
@@ -131,7 +131,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
 	if given := opts.Sync.countGiven(); opts.isBrief() && given > 0 {
-		c.Notef("gave the new list to %s", view.Count(given, "machine", "machines"))
+		c.Notef("gave the new list to %s", phrase.Count(given, "machine", "machines"))
 	}
 	if !opts.Since.IsZero() {
 		opts.restoreLabels(ctx, c, p, entries)
@@ -189,8 +189,8 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 }
 
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
-func (r *removeOptions) noteSudo(c *command.Call, p *operator.Plane) {
-	if slices.ContainsFunc(planeops.KnownLinks(p), operator.Link.Sudo) {
+func (r *removeOptions) noteSudo(c *command.Call, p *localstate.Plane) {
+	if slices.ContainsFunc(planeops.KnownLinks(p), localstate.Link.Sudo) {
 		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still be root there, also with fleet exec.", r.Name)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // At a terminal, a removal prints what has ended, and then one list of what is left to do. It fits the screen by
@@ -90,7 +90,7 @@ func shortNames(names []string) []string {
 	if len(strings.Join(folded, ", ")) <= command.Width {
 		return folded
 	}
-	return []string{view.Count(len(names), "machine", "machines") + ", which fleet team status names"}
+	return []string{phrase.Count(len(names), "machine", "machines") + ", which fleet team status names"}
 }
 
 // noteRemains is like printRemains. In brief output, all keys share one note about the machines that lack the list.
@@ -127,7 +127,7 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 // noteWorkBriefly is like leftWork.note.
 func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 	if len(work.waiting) > 0 {
-		c.Notef("cancelled %s with %s's work", view.Count(len(work.waiting), "waiting order", "waiting orders"), r.Name)
+		c.Notef("cancelled %s with %s's work", phrase.Count(len(work.waiting), "waiting order", "waiting orders"), r.Name)
 	}
 	var held, stopped, unbound []string
 	for _, v := range work.versions {
@@ -151,7 +151,7 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 	byBatch := map[string][]string{}
 	for _, o := range work.running {
 		batch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
-		byBatch[batch] = append(byBatch[batch], view.OrderName(o))
+		byBatch[batch] = append(byBatch[batch], phrase.OrderName(o))
 	}
 	for _, name := range slices.Sorted(maps.Keys(byBatch)) {
 		orders := byBatch[name]
@@ -159,7 +159,7 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 			name = orders[0]
 		}
 		// The person learns of this at once too, because the rest of the removal can take a minute.
-		c.Notef("%s's work still runs on %s: %s", r.Name, view.Count(len(orders), "machine", "machines"), name)
+		c.Notef("%s's work still runs on %s: %s", r.Name, phrase.Count(len(orders), "machine", "machines"), name)
 		r.toDo(c).Notef("End %s's running work: fleet order cancel --running %s", r.Name, command.Quote(name))
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // removeAtPlane locks the person, or removes the keys and all that they added. With a whole member, it also ends a job's token,
 // and a person's invitation and unused admissions.
-func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 }
 
 // lockOut ends a person's logins, tokens, waiting orders and unused admissions.
-func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person wire.Person) error {
+func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	did, err := client.LockPerson(ctx, person.Name)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Remove("as an owner of the plane, run", "person", "lock", person.Name).
@@ -93,13 +93,13 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *operato
 		c.Notef("ended the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
 	}
 	if did.Orders > 0 {
-		c.Notef("cancelled %s of %s", view.Count(did.Orders, "waiting order", "waiting orders"), person.Name)
+		c.Notef("cancelled %s of %s", phrase.Count(did.Orders, "waiting order", "waiting orders"), person.Name)
 	}
 	return r.withdrawAdmissions(ctx, c, p, client, person.Name)
 }
 
 // removeKeys takes the removed keys from a person who stays, and names what that person keeps.
-func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person wire.Person) error {
+func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	former := r.FormerKeys(p.Team())
 	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.GoesWith(p.Team(), key, former...) })
 	for _, key := range keys {
@@ -133,7 +133,7 @@ func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, 
 
 // withdrawAdmissions deletes the person's machines that have not joined. The person must be locked, so that no further
 // one appears.
-func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person string) error {
+func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person string) error {
 	var unused []wire.Machine
 	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: person, Presence: wire.Never}, func(m wire.Machine, _ int) error {
 		if m.Admission != nil {
@@ -150,7 +150,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 		if _, err := client.Delete(ctx, m.ID); err != nil {
 			return err
 		}
-		withdrawn.add(view.MachineName(m.Name, m.ID))
+		withdrawn.add(phrase.MachineName(m.Name, m.ID))
 		if err := p.Machines().Forget(ctx, m.ID); err != nil {
 			return err
 		}
@@ -163,7 +163,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 }
 
 // restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
-func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *operator.Plane, before []operator.TeamEntry) {
+func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.Connect()
 	restored := r.perMachine(c.Call, "gave %s its earlier labels at the plane")
 	defer restored.flush()
@@ -193,7 +193,7 @@ const reportsWithin = 20 * time.Second
 
 // awaitRemains returns where the removed keys are still accepted. A machine reports its signers some seconds after their
 // change, so it waits for those that r.Sync has just given the list.
-func (r *removeOptions) awaitRemains(ctx context.Context, c *factory.Call, p *operator.Plane) (team.Remains, error) {
+func (r *removeOptions) awaitRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.Remains, error) {
 	return r.awaitReports(ctx, func() (team.Remains, error) { return findRemains(ctx, c, p) })
 }
 

@@ -15,10 +15,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // leftWork is what the removed keys have written, and machines still have or await.
@@ -111,13 +111,13 @@ func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) e
 func (w leftWork) note(c *command.Call, name string) {
 	var cancelled []string
 	for _, o := range w.waiting {
-		cancelled = append(cancelled, view.OrderName(o))
+		cancelled = append(cancelled, phrase.OrderName(o))
 	}
 	if len(cancelled) > 0 {
-		c.Notef("cancelled the waiting orders with %s's work: %s", name, view.Names(cancelled))
+		c.Notef("cancelled the waiting orders with %s's work: %s", name, phrase.Names(cancelled))
 	}
 	for _, o := range w.running {
-		c.Notef("an order with %s's work has begun, and goes on; to end it: fleet order cancel --running %s", name, command.Quote(view.OrderName(o)))
+		c.Notef("an order with %s's work has begun, and goes on; to end it: fleet order cancel --running %s", name, command.Quote(phrase.OrderName(o)))
 	}
 	for _, v := range w.versions {
 		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Did)

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -60,7 +60,7 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	return printTeam(c, p, "")
 }
 
-func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if opts.all {
 		if err := team.Restore(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 			return err
@@ -98,7 +98,7 @@ func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (
 }
 
 // learnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
-func learnAdmitted(ctx context.Context, c *factory.Call, p *operator.Plane) {
+func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	ids := p.Admissions().Admitted()
 	if len(ids) == 0 {
 		return

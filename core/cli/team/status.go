@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 func statusCommand() *command.Command {
@@ -61,7 +61,7 @@ type teamDoc struct {
 	team.Remains
 }
 
-func describeTeam(c *factory.Call, p *operator.Plane) (teamDoc, error) {
+func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	v := p.Team()
 	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
 	if v.Mode().HasChain() {
@@ -93,7 +93,7 @@ func describeTeam(c *factory.Call, p *operator.Plane) (teamDoc, error) {
 }
 
 // printTeam prints the result of a command that has changed the team. "next" says what the person does next, or is "".
-func printTeam(c *factory.Call, p *operator.Plane, next string) error {
+func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 	if err := storeOrGoOn(c.Context(), c, p); err != nil {
 		return err
 	}
@@ -109,12 +109,12 @@ func printTeam(c *factory.Call, p *operator.Plane, next string) error {
 }
 
 func (doc teamDoc) summary() string {
-	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List, view.Count(len(doc.People), "member", "members"), view.Count(doc.Machines, "machine", "machines"))
+	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List, phrase.Count(len(doc.People), "member", "members"), phrase.Count(doc.Machines, "machine", "machines"))
 }
 
 func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 	if len(doc.Unconfirmed) > 0 {
-		c.Notef("the links of %s choose a program; to see and confirm it, run: fleet team allow", view.Names(doc.Unconfirmed))
+		c.Notef("the links of %s choose a program; to see and confirm it, run: fleet team allow", phrase.Names(doc.Unconfirmed))
 	}
 }
 
@@ -144,7 +144,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	return nil
 }
 
-func (doc teamDoc) print(c *factory.Call, p *operator.Plane) error {
+func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	v := p.Team()
 	if doc.InDepot {
 		c.Stdout.Printf("%s\nThe depot keeps the directory. The team's pin is %s\n\n", doc.summary(), doc.Pin)
@@ -160,7 +160,7 @@ func (doc teamDoc) print(c *factory.Call, p *operator.Plane) error {
 	switch {
 	case v.Mode().HasChain():
 		printChain(c, v, p.Login().HasLimitedKey())
-	case v.Behind && operator.Exists(v.Dir):
+	case v.Behind && localstate.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
 	case !v.Behind && len(doc.Ignored) > 0:
 		c.Stdout.Printf("Update your copy of the directory. To write the entries that this computer has accepted, run: fleet team save --all\n")
@@ -169,10 +169,10 @@ func (doc teamDoc) print(c *factory.Call, p *operator.Plane) error {
 		c.Stdout.Printf("Machines do not verify this team's lists. An administrator changes that with: fleet team upgrade\n")
 	}
 	if doc.Unstored > 0 {
-		c.Stdout.Printf("%s for the depot; each command tries again\n", view.Count(doc.Unstored, "file waits", "files wait"))
+		c.Stdout.Printf("%s for the depot; each command tries again\n", phrase.Count(doc.Unstored, "file waits", "files wait"))
 	}
 	if doc.Unsaved > 0 {
-		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
+		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.Count(doc.Unsaved, "change is", "changes are"))
 	}
 	doc.noteUnconfirmed(c.Call)
 	if len(doc.OwnNames) > 0 {

@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
 // listAccess compares the list with the plane. Without the plane's answers, it has only the list.
-func listAccess(ctx context.Context, c *factory.Call, p *operator.Plane) ([]team.Access, error) {
+func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]team.Access, error) {
 	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return nil, err

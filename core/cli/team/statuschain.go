@@ -7,10 +7,10 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // printChain says what is left to do in the directory of a team with a chain.
@@ -20,7 +20,7 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	}
 	switch {
 	case v.Behind:
-		for line := range strings.SplitSeq(fault.Of(operator.TeamUndecided(v)).Hint, "\n") {
+		for line := range strings.SplitSeq(fault.Of(localstate.TeamUndecided(v)).Hint, "\n") {
 			c.Stdout.Printf("%s\n", line)
 		}
 	case len(v.MutualRemovals()) > 0:
@@ -49,14 +49,14 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 		}
 	}
 	if len(waiting) > 0 {
-		c.Stdout.Printf("computers of %s lack the team's key; run: fleet team save\n", view.Names(waiting))
+		c.Stdout.Printf("computers of %s lack the team's key; run: fleet team save\n", phrase.Names(waiting))
 	}
 }
 
 // printDisputes says where the plane and the entries disagree.
 func printDisputes(c *command.Call, found team.Remains) {
 	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
-		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", view.PullHint)
+		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.PullHint)
 	}
 	for _, d := range found.LabelDisputes {
 		c.Stdout.Printf("  %s: if the plane is right: %s\n", d.Name, d.AcceptPlane())

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // maxSteps is half of the bytes that the plane keeps for one person, so that steps leave room for the orders of the sync.
@@ -45,7 +45,7 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jo
 		}
 	}
 	if len(plan.postponed) > 0 {
-		s.call.Notef("fleet: too many machines are far behind; when the others have the list, run fleet team sync again for: %s", view.Names(plan.postponed))
+		s.call.Notef("fleet: too many machines are far behind; when the others have the list, run fleet team sync again for: %s", phrase.Names(plan.postponed))
 	}
 	return plan.jobs
 }

@@ -26,11 +26,11 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // syncOptions holds the choices of fleet team sync.
@@ -63,20 +63,20 @@ func (opts *syncOptions) countGiven() (count int) {
 }
 
 func (opts *syncOptions) noteGiven(m lookup.Machine) {
-	opts.given.Store(view.MachineName(m.Name, m.ID), true)
+	opts.given.Store(phrase.MachineName(m.Name, m.ID), true)
 }
 
 // syncSpec says how fleet team sync selects machines.
 var syncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the person has already agreed to.
-func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *operator.Plane) error {
+func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {
 	opts.agreed = true
 	return opts.Run(ctx, e, p, syncSpec.List())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
-func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *operator.Plane, machines *fanout.Selection) error {
+func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localstate.Plane, machines *fanout.Selection) error {
 	if err := storeOrGoOn(ctx, e.Call, p); err != nil && !opts.TakeOver {
 		return err
 	}
@@ -97,7 +97,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *operator
 	}
 	s.noteUnstored()
 	if s.depotErr != nil && ctx.Err() == nil {
-		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
+		return localstate.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
 	}
 	return err
 }
@@ -122,7 +122,7 @@ func (s *syncRun) noteUnstored() {
 }
 
 // newRun returns a run that has no machines yet.
-func (opts *syncOptions) newRun(c *factory.Call, p *operator.Plane) (*syncRun, error) {
+func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun, error) {
 	lists := p.Lists().Deliverable
 	if opts.TakeOver { // the depot may refuse this side of a fork until it is taken over too
 		lists = p.Lists().InForce
@@ -220,7 +220,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 type syncRun struct {
 	opts      *syncOptions
 	call      *factory.Call
-	plane     *operator.Plane
+	plane     *localstate.Plane
 	selection *fanout.Selection
 	installer *install.Env
 	team.Delivery
@@ -249,7 +249,7 @@ func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.begun = true
 	s.depotErr = s.sendToDepot(ctx)
 	if s.selection.All() && s.List.AuthorizedKeys != s.hadLogins {
-		return s.plane.Changes().Note(operator.TeamChange{Kind: operator.ChangeLogins, On: s.List.AuthorizedKeys})
+		return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.AuthorizedKeys})
 	}
 	return nil
 }
@@ -267,7 +267,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 	}
 	c.Notef("list %d, compared with the last reports:", s.List.Number)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
-		c.Notef("  %s: %s", view.Names(byDifference[difference]), difference)
+		c.Notef("  %s: %s", phrase.Names(byDifference[difference]), difference)
 	}
 	if s.opts.Yes || !c.Interactive() {
 		return nil
@@ -304,7 +304,7 @@ func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, e
 	return outcome, err
 }
 
-func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outcome, error) {
+func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	known, err := s.listOnMachine(ctx, link)
 	if fault.CodeOf(err) == tooold.CodeAgent {
 		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
@@ -330,7 +330,7 @@ func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outc
 
 // listOnMachine returns the list that a machine holds, if the chain is too long to send it whole. An older agent cannot
 // say it, but can go on from its last report if the later lists fit into one text.
-func (s *syncRun) listOnMachine(ctx context.Context, link operator.Link) (teamlist.Digest, error) {
+func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (teamlist.Digest, error) {
 	if !s.IsLong() {
 		return "", nil
 	}
@@ -367,7 +367,7 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 }
 
 // overSSHWithOlderAgent adds and removes what an agent without teams can. It fails if that is not everything.
-func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link) (fanout.Outcome, error) {
+func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	add := func(keys []byte) error {
 		_, err := s.installer.Agentd(ctx, link, keys, "signers", "add")
 		return err

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -84,7 +84,7 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	earlier := team.EarlierChoice(c.Factory.Dirs, v)
-	err = c.Factory.ChooseTeam(p, v, func(choice *operator.TeamChoice) {
+	err = c.Factory.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
 		if choice.Team == "" { // the plane may have moved
 			choice.SSHArgs = earlier.SSHArgs
 			choice.Allowed = earlier.Allowed
@@ -140,7 +140,7 @@ func (opts *useOptions) chooseLoginKey(c *command.Call, fits func(fingerprint st
 }
 
 // openPlane returns the team's plane. It logs the person in, unless there is a session or a token.
-func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamdir.View) (*operator.Plane, error) {
+func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamdir.View) (*localstate.Plane, error) {
 	f := c.Factory
 	selection, err := f.Selection().OrTeam(f.Dirs, v)
 	if err != nil {
@@ -173,7 +173,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamd
 }
 
 // hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.
-func hasSession(ctx context.Context, c *factory.Call, p *operator.Plane) bool {
+func hasSession(ctx context.Context, c *factory.Call, p *localstate.Plane) bool {
 	token, err := p.Login().Session()
 	if err != nil {
 		return false

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // trustLinks confirms the host keys of the links whose routes have no pin. It replaces no pin. It takes one host at a time,
@@ -30,7 +30,7 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *
 		return err
 	}
 	failed := 0
-	var moved []operator.Link
+	var moved []localstate.Link
 	for _, l := range links {
 		isNew, err := trustLink(ctx, e, l, by)
 		if isNew {
@@ -55,7 +55,7 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *
 }
 
 // trustLink also reports whether the team lacks the route.
-func trustLink(ctx context.Context, e *installenv.Env, l operator.Link, by ssh.Confirmation) (isNew bool, _ error) {
+func trustLink(ctx context.Context, e *installenv.Env, l localstate.Link, by ssh.Confirmation) (isNew bool, _ error) {
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
 	if err != nil {
 		return false, err
@@ -77,17 +77,17 @@ func trustLink(ctx context.Context, e *installenv.Env, l operator.Link, by ssh.C
 }
 
 // shareRoutes gives the team the present routes of links. Colleagues would otherwise keep using the old jump host.
-func shareRoutes(ctx context.Context, c *command.Call, p *operator.Plane, links []operator.Link) error {
+func shareRoutes(ctx context.Context, c *command.Call, p *localstate.Plane, links []localstate.Link) error {
 	if p.Team() == nil || len(links) == 0 {
 		return nil
 	}
 	var names []string
-	var changes []operator.TeamChange
+	var changes []localstate.TeamChange
 	for _, l := range links {
 		names = append(names, l.Name)
-		changes = append(changes, operator.TeamChange{Kind: operator.ChangeLink, Subject: l.Machine})
+		changes = append(changes, localstate.TeamChange{Kind: localstate.ChangeLink, Subject: l.Machine})
 	}
-	c.Notef("your routes replace the team's routes to %s", view.Names(names))
+	c.Notef("your routes replace the team's routes to %s", phrase.Names(names))
 	if c.Interactive() {
 		if agreed, err := c.Confirm(ctx, "Share them (yes/no)? "); !agreed {
 			return err

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type trustOptions struct {
@@ -157,6 +157,6 @@ func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 	return nil
 }
 
-func pinChange(place hostkey.Server) operator.TeamChange {
-	return operator.TeamChange{Kind: operator.ChangePin, Subject: place.String()}
+func pinChange(place hostkey.Server) localstate.TeamChange {
+	return localstate.TeamChange{Kind: localstate.ChangePin, Subject: place.String()}
 }

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", ReadsOnly: true, Linked: true}
@@ -122,9 +122,9 @@ func sizeCell(u *wire.WorkspaceUsage) string {
 	case u == nil:
 		return "-"
 	case u.Partial:
-		return ">" + view.DiskSize(u.SizeBytes)
+		return ">" + phrase.DiskSize(u.SizeBytes)
 	}
-	return view.DiskSize(u.SizeBytes)
+	return phrase.DiskSize(u.SizeBytes)
 }
 
 func workspaceCells(w wire.Workspace) []termtable.Cell {

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 )
@@ -17,21 +17,21 @@ import (
 type Copy struct {
 	// Request is the request to the agent. Run sets Request.Sum.
 	Request     wire.TreeRequest
-	Source      *tree.Source
-	Destination *tree.Destination
+	Source      *filecopy.Source
+	Destination *filecopy.Destination
 	// InPlace makes this computer write into the existing files of Destination.
 	InPlace bool
 	// Accepted, unless it is nil, gets the agent's answer before anything is written.
 	Accepted func(TreeAnswer)
 	// Trouble is called for each file or directory that is not copied. Progress is called with the number of
 	// files and bytes written so far. Both functions must be safe for concurrent use.
-	Trouble  func(tree.Problem)
+	Trouble  func(filecopy.Problem)
 	Progress func(files, bytes int64)
 }
 
 // CopyOutcome is the result of Copy.Run.
 type CopyOutcome struct {
-	Result tree.Result
+	Result filecopy.Result
 	As     string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
 	Begun  bool   // the agent accepted the request
 }
@@ -52,7 +52,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if c.Accepted != nil {
 		c.Accepted(a)
 	}
-	sum := tree.Sum(a.Sum == wire.TreeSumXXH64)
+	sum := filecopy.Sum(a.Sum == wire.TreeSumXXH64)
 	var meter CopyMeter
 	c.Progress = meter.Before(c.Progress)
 	addLanes := func(add func(net.Conn) error) func() {
@@ -63,14 +63,14 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		}
 	}
 	if c.Source != nil {
-		var s *tree.Sender
-		s = tree.NewSender(ctx, conn, c.Source, tree.SendOptions{Sum: sum, Again: req.Again, Resume: a.Resumes, Trouble: c.Trouble, Progress: c.Progress,
+		var s *filecopy.Sender
+		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Again: req.Again, Resume: a.Resumes, Trouble: c.Trouble, Progress: c.Progress,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
-	var r *tree.Receiver
-	r = tree.NewReceiver(ctx, conn, c.Destination, tree.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again, Resume: a.Resumes,
+	var r *filecopy.Receiver
+	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again, Resume: a.Resumes,
 		InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
 		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()

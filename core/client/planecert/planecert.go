@@ -33,7 +33,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -44,7 +44,7 @@ func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
 	host := wire.HostOf(url)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		NextProtos:         append([]string{"http/1.1"}, roothint.OfRoots(rootsPEM)...),
+		NextProtos:         append([]string{"http/1.1"}, cahint.OfRoots(rootsPEM)...),
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {
@@ -72,7 +72,7 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	case roots != nil && now.Before(leaf.NotBefore):
 		opts.CurrentTime = leaf.NotBefore
 		paths, _ := leaf.Verify(opts)
-		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return roothint.IsOwnRoot(path[len(path)-1]) }) {
+		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return cahint.IsOwnRoot(path[len(path)-1]) }) {
 			return nil
 		}
 	case roots == nil && runtime.GOOS == "linux" && errors.As(err, new(x509.UnknownAuthorityError)):

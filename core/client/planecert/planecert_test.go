@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/cahint"
 )
 
 // selfSigned returns a certificate for plane.example that is valid for an hour from now, and a pool that trusts it.
@@ -31,8 +31,8 @@ func selfSigned(t *testing.T, name string) ([]*x509.Certificate, *x509.CertPool)
 }
 
 func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
-	own, ownRoots := selfSigned(t, roothint.OwnRootName+"1")
-	stranger, _ := selfSigned(t, roothint.OwnRootName+"1")
+	own, ownRoots := selfSigned(t, cahint.OwnRootName+"1")
+	stranger, _ := selfSigned(t, cahint.OwnRootName+"1")
 	public, publicRoots := selfSigned(t, "public")
 	epoch := time.Unix(0, 0)
 	if err := Verify(own, "plane.example", ownRoots, epoch); err != nil {

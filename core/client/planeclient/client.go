@@ -41,9 +41,9 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/retryafter"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/protocol/wire/privacy"
+	"fleet.example/fleet/core/protocol/wire/macprivacy"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
 )
@@ -117,7 +117,7 @@ func New(o Options) (*Client, error) {
 		if o.Proxy != nil {
 			via = *o.Proxy
 		}
-		conf.NextProtos = slices.Concat(personProtocols, roothint.OfRoots(o.RootsPEM))
+		conf.NextProtos = slices.Concat(personProtocols, cahint.OfRoots(o.RootsPEM))
 		return via.Apply(&http.Transport{
 			DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}),
 			TLSClientConfig:        conf,
@@ -324,7 +324,7 @@ func (c *Client) unreachable(err error) error {
 		err = cause
 	}
 	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
-	e.Hint = privacy.NetworkHint(runtime.GOOS, err)
+	e.Hint = macprivacy.NetworkHint(runtime.GOOS, err)
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError

@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -53,7 +53,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 		return rootsPEM, err
 	}
 	// A plane with --tls-cert presents the certificate of its own CA only on request.
-	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{roothint.Any}))
+	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{cahint.Any}))
 	if ownErr != nil {
 		return "", err
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 )
 
 const (
@@ -68,7 +68,7 @@ func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
 	source := io.NewSectionReader(archive, 0, archive.Size())
 	reader := tar.NewReader(source)
 	var start int64
-	for len(entries) <= parcel.MaxEntries {
+	for len(entries) <= filearchive.MaxEntries {
 		h, err := reader.Next()
 		if err == io.EOF {
 			return append(entries, entry{span: span{start, max(archive.Size()-start, 0)}}), nil
@@ -84,7 +84,7 @@ func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
 		entries = append(entries, entry{h.Name, span{start, end - start}})
 		start = end
 	}
-	return nil, parcel.ErrTooLarge
+	return nil, filearchive.ErrTooLarge
 }
 
 // part returns what a span has between two positions, which count from its start.

@@ -1,4 +1,4 @@
-// Package patch describes an archive of package parcel by its difference from an earlier archive, the base.
+// Package patch describes an archive of package filearchive by its difference from an earlier archive, the base.
 //
 // # Format
 //

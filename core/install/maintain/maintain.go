@@ -22,7 +22,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -79,10 +79,10 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, strings.TrimSpace(fmt.Sprintf("%-12s %-8s %s", s.Name, s.Status, s.Detail)))
 	}
 	var out outcome
-	plugins, done, err := register.OwnPlugins(o.local.Dirs.Data, version, stderr)
+	plugins, done, err := osservice.OwnPlugins(o.local.Dirs.Data, version, stderr)
 	if err == nil {
 		defer done()
-		o.local.Launch = register.Launch(plugins)
+		o.local.Launch = osservice.Launch(plugins)
 		if f.Arg(0) == "start-command" {
 			out.Start, err = o.local.StartCommand(ctx)
 		} else {

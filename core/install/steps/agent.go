@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/plugins/sdk"
@@ -168,7 +168,7 @@ const restartTimeout = 15 * time.Second
 
 // RestartAgent restarts agentd as the current version. If agentd cannot do that itself,
 // the service manager restarts it.
-func (inst *Installation) RestartAgent(ctx context.Context, s *register.Service) error {
+func (inst *Installation) RestartAgent(ctx context.Context, s *osservice.Service) error {
 	err := inst.restartInto(ctx, restart)
 	if err == nil || ctx.Err() != nil {
 		return err

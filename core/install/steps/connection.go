@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // Connection is a way to reach a machine. ownedSSH, borrowedSSH and localConnection implement it.
@@ -17,7 +17,7 @@ type Connection interface {
 
 	// Destination returns the SSH destination, for hints.
 	Destination() Destination
-	OpenAgent(ctx context.Context, dirs place.Dirs) (Agent, error)
+	OpenAgent(ctx context.Context, dirs agentpath.Dirs) (Agent, error)
 	// TryLock takes the lock of a data directory without waiting. The lock ends with the connection.
 	TryLock(ctx context.Context, data string) error
 	// SendArchive writes the artifact's archive to archivePath, and says how it was sent.

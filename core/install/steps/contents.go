@@ -8,8 +8,8 @@ import (
 
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // Stored is a version on a machine, as the machine's own files describe it. It is empty if there is no such version.
@@ -31,7 +31,7 @@ done`
 
 // ReadCurrent reads the current version.
 func (inst *Installation) ReadCurrent(ctx context.Context) (Stored, error) {
-	return inst.ReadStored(ctx, path.Join(inst.Dirs.Data, place.CurrentLink))
+	return inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.CurrentLink))
 }
 
 // ReadStored reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // toAgent is a connection that reaches only an agent.
@@ -16,7 +16,7 @@ type toAgent struct {
 	agent Agent
 }
 
-func (c toAgent) OpenAgent(context.Context, place.Dirs) (Agent, error) { return c.agent, nil }
+func (c toAgent) OpenAgent(context.Context, agentpath.Dirs) (Agent, error) { return c.agent, nil }
 
 // busy is an agent with sessions or workspaces.
 type busy struct {

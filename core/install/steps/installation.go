@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -28,14 +28,14 @@ type Installation struct {
 	Facts  *hostshell.Facts
 	Remote *hostshell.Remote // runs scripts over conn, also as root, and serves the plugins
 	Scope  string
-	Dirs   place.Dirs
+	Dirs   agentpath.Dirs
 
 	Id     secret.Text         // the installation ID
 	Found  found               // the state when the installation was read
 	Record *wire.ServiceRecord // the service record on the machine, or nil
 
-	Manager  register.Manager // nil until a plugin is needed
-	detected *sdk.Detection   // the result of manager.Detect; nil until Detect has run
+	Manager  osservice.Manager // nil until a plugin is needed
+	detected *sdk.Detection    // the result of manager.Detect; nil until Detect has run
 
 	Machine       string // the machine ID; "" until the plane or the agent has named it
 	planeURL      string // for hints
@@ -43,7 +43,7 @@ type Installation struct {
 }
 
 // NewInstallation describes the installation in dirs. It reads nothing, and the directories need not exist.
-func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope string, dirs place.Dirs) *Installation {
+func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope string, dirs agentpath.Dirs) *Installation {
 	remote := hostshell.NewRemote(conn, facts)
 	remote.Phase = sdk.PhaseChange
 	remote.Scope = sdk.Scope(scope)
@@ -88,7 +88,7 @@ type found struct {
 	Skipped    string // content hash of a version that automatic updates must skip, `unreadable`, or ""
 }
 
-// Unreadable is the value of Found.Skipped if place.SkippedVersionFile exists but does not contain a valid version.
+// Unreadable is the value of Found.Skipped if agentpath.SkippedVersionFile exists but does not contain a valid version.
 // Automatic updates then skip every version.
 const Unreadable = "unreadable"
 
@@ -166,12 +166,12 @@ umask 077
 [ -L "$1" ] && { echo "$1 is a symbolic link" >&2; exit 1; }
 [ -d "$1" ] || mkdir -p "$1"
 chmod 700 "$1"`}
-	if inst.Scope == place.System {
+	if inst.Scope == agentpath.System {
 		s.Body = strings.Replace(s.Body, `[ -d "$1" ] ||`, `p=$(dirname "$1"); [ -d "$p" ] || (umask 022; mkdir -p "$p")
 chmod go+x "$p"
 [ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
 	}
-	if _, err := inst.Remote.RunOK(ctx, inst.Scope == place.System, s); err != nil {
+	if _, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, s); err != nil {
 		return fmt.Errorf("cannot create %s on the machine: %w", inst.Dirs.Data, err)
 	}
 	return nil
@@ -179,7 +179,7 @@ chmod go+x "$p"
 
 // AskSudo checks whether sudo works, but only if the scope requires root.
 func AskSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
-	if scope == place.System && facts.UID != 0 {
+	if scope == agentpath.System && facts.UID != 0 {
 		facts.Sudo, err = conn.Sudo(ctx)
 	}
 	return err
@@ -199,5 +199,5 @@ func (inst *Installation) UninstallCommand(scope, machine string) string {
 
 // AgentdCommand returns the command line that runs the installed agentd with the given subcommand.
 func (inst *Installation) AgentdCommand(name string) string {
-	return hostshell.CommandLine([]string{path.Join(inst.Dirs.Data, place.CurrentLink, artifact.Agent), name})
+	return hostshell.CommandLine([]string{path.Join(inst.Dirs.Data, agentpath.CurrentLink, artifact.Agent), name})
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // StepKeptWork is the step of an uninstall that saves the unsaved work of removed workspaces. It exists only if there is some.
@@ -31,7 +31,7 @@ done`
 
 // SaveKeptWork keeps RemoveFiles from deleting the work that the agent has moved aside.
 func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
-	out, err := inst.Remote.RunOK(ctx, inst.Scope == place.System, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
+	out, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
 	if err != nil {
 		return AddHint(fmt.Errorf("cannot save the work of removed workspaces: %w", err), "--accept-lost-work uninstalls anyway")
 	}

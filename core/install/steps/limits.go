@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // A session cannot exceed the agent's hard resource limits. A user service gets its limits from PAM, as a login does.
@@ -32,14 +32,14 @@ const limitsScript = `cat /proc/self/limits && systemctl show | grep '^DefaultLi
 // limitsFile returns the path of the drop-in, or "" if the service has none. The file name sorts before
 // override.conf, which systemctl edit writes, so that a person's own settings take precedence.
 func limitsFile(rec *wire.ServiceRecord) string {
-	if rec.Scope != place.System || rec.Manager != register.Systemd {
+	if rec.Scope != agentpath.System || rec.Manager != osservice.Systemd {
 		return ""
 	}
 	return "/etc/systemd/system/" + path.Base(rec.Unit) + ".d/login-limits.conf"
 }
 
 // RaiseLimits writes or removes the drop-in of a registered service. It reports whether the drop-in has changed.
-func (inst *Installation) RaiseLimits(ctx context.Context, s *register.Service) (changed bool, err error) {
+func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service) (changed bool, err error) {
 	file := limitsFile(inst.Record)
 	if file == "" {
 		return false, nil

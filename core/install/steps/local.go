@@ -7,10 +7,10 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // Local updates or removes an installation on the machine on which this program runs. It uses the
@@ -20,7 +20,7 @@ import (
 //   - The program can itself run in a session, for example as an order. That session neither defers an update
 //     nor prevents an uninstall.
 type Local struct {
-	Dirs    place.Dirs
+	Dirs    agentpath.Dirs
 	Session string // the ID of the session in which this program runs, or ""
 	// NoDowngrade makes Update refuse a version that is older than the one that runs.
 	NoDowngrade bool
@@ -28,7 +28,7 @@ type Local struct {
 	Losses artifact.Losses
 	// The other fields have the same meaning as in Env.
 	StayUp time.Duration
-	Launch func(ctx context.Context, name string) (register.Manager, error)
+	Launch func(ctx context.Context, name string) (osservice.Manager, error)
 	Report func(wire.Step)
 	Notef  func(format string, args ...any)
 }
@@ -60,11 +60,11 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 	if rival := all.Rival(HostOf(facts), l.Dirs.Data); rival != "" {
 		return nil, errRival(rival, l.Dirs.Data)
 	}
-	record, err := register.ReadRecord(ctx, hostshell.NewRemote(conn, facts), l.Dirs.Data)
+	record, err := osservice.ReadRecord(ctx, hostshell.NewRemote(conn, facts), l.Dirs.Data)
 	if err != nil {
 		return nil, err
 	}
-	scope := place.User
+	scope := agentpath.User
 	if record != nil {
 		scope = record.Scope
 	}
@@ -232,7 +232,7 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 }
 
 func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
-	if inst.Scope == place.System && inst.Facts.UID != 0 && !inst.Facts.Sudo {
+	if inst.Scope == agentpath.System && inst.Facts.UID != 0 && !inst.Facts.Sudo {
 		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
 			WithHint("allow the account to use sudo without a password")
 	}

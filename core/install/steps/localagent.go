@@ -10,12 +10,12 @@ import (
 	"fleet.example/fleet/core/client/mint"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/socket"
 )
 
 // OpenAgent connects to the local agentd.
-func (l localConnection) OpenAgent(ctx context.Context, d place.Dirs) (Agent, error) {
+func (l localConnection) OpenAgent(ctx context.Context, d agentpath.Dirs) (Agent, error) {
 	c := agentclient.New(runtimeDir(d.Runtime))
 	if err := c.Ready(ctx); err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (a fromSession) Update(ctx context.Context, id string, besideSessions bool)
 type runtimeDir string
 
 func (d runtimeDir) Dial(ctx context.Context) (net.Conn, error) {
-	return d.dial(ctx, place.AgentSocket)
+	return d.dial(ctx, agentpath.AgentSocket)
 }
 
 func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
@@ -67,7 +67,7 @@ func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
 func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, place.MintSocket) }
+	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, agentpath.MintSocket) }
 	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
 	return secret.Of(minted.Token), err
 }

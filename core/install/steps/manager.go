@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -31,7 +31,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 	if want == "" {
 		managers = inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
 	}
-	launcher := register.Launcher{
+	launcher := osservice.Launcher{
 		Launch:    inst.env.Launch,
 		Notef:     inst.env.Verbosef,
 		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.For(d) },
@@ -61,7 +61,7 @@ func (inst *Installation) StopManager() {
 }
 
 // CloseManager stops the plugin of a service manager.
-func (e *Setup) CloseManager(m register.Manager) {
+func (e *Setup) CloseManager(m osservice.Manager) {
 	if err := m.Close(); err != nil {
 		e.Verbosef("cannot stop the service manager plugin: %v", err)
 	}
@@ -79,13 +79,13 @@ func (inst *Installation) ManagerName() string {
 }
 
 // AgentService describes the agentd service to be managed through inst.manager.
-func (inst *Installation) AgentService() *register.Service {
-	s := &register.Service{Manager: inst.Manager, Found: inst.detected, Host: inst.Remote.For(inst.Manager.Description()),
-		Spec: register.Spec(inst.Dirs, inst.Scope, inst.Facts.User),
+func (inst *Installation) AgentService() *osservice.Service {
+	s := &osservice.Service{Manager: inst.Manager, Found: inst.detected, Host: inst.Remote.For(inst.Manager.Description()),
+		Spec: osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User),
 		Write: func(ctx context.Context, f sdk.File) (bool, error) {
 			return inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
 		}}
-	s.Spec.Name = register.RecordedName(inst.Dirs.Data, inst.Record)
+	s.Spec.Name = osservice.RecordedName(inst.Dirs.Data, inst.Record)
 	if inst.Facts.UID != 0 {
 		s.Sudo = func(ctx context.Context) (_ bool, err error) {
 			inst.Facts.Sudo, err = inst.Conn.Sudo(ctx)

@@ -7,10 +7,10 @@ import (
 	"path"
 	"strings"
 
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // The service record describes how the agent was registered with a service manager. The service may still
@@ -19,8 +19,8 @@ import (
 
 // ReadRecord reads the service record. It returns nil if no service is registered.
 func (inst *Installation) ReadRecord(ctx context.Context) (*wire.ServiceRecord, error) {
-	rec, err := register.ReadRecord(ctx, inst.Remote, inst.Dirs.Data)
-	if errors.Is(err, register.ErrDamagedRecord) {
+	rec, err := osservice.ReadRecord(ctx, inst.Remote, inst.Dirs.Data)
+	if errors.Is(err, osservice.ErrDamagedRecord) {
 		return inst.RecoverRecord(ctx)
 	}
 	return rec, err
@@ -36,7 +36,7 @@ func (inst *Installation) UseRecord(record *wire.ServiceRecord) {
 
 // serviceScript prints the service manager and the service file for the installation in $1. $2 is the
 // directory of systemd's units.
-const serviceScript = place.UnitData + `
+const serviceScript = agentpath.UnitData + `
 for f in "$2"/fleet-agent*.service; do
   [ "$(unit_data "$f")" != "$1" ] || { printf 'systemd %s' "${f##*/}"; exit; }
 done
@@ -48,7 +48,7 @@ done`
 // files.
 func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
 	units := path.Join(inst.Facts.Home, ".config/systemd/user")
-	if inst.Scope == place.System {
+	if inst.Scope == agentpath.System {
 		units = "/etc/systemd/system"
 	}
 	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
@@ -64,10 +64,10 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 func (inst *Installation) SettleRuntime() {
 	manager := inst.ManagerName()
 	switch {
-	case inst.Scope != place.User:
+	case inst.Scope != agentpath.User:
 	case inst.Record != nil && inst.Record.DataDir == inst.Dirs.Data && usableRuntime(inst.Record.RuntimeDir, inst.Facts):
 		inst.Dirs.Runtime = inst.Record.RuntimeDir
-	case manager != "" && manager != register.Systemd:
+	case manager != "" && manager != osservice.Systemd:
 		inst.Dirs = inst.Dirs.WithoutLogin(inst.Facts.UID)
 	}
 }
@@ -78,7 +78,7 @@ func usableRuntime(dir string, f *hostshell.Facts) bool {
 	if rest, ok := strings.CutPrefix(dir, "/run/user/"); ok {
 		return f.RunUser && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))
 	}
-	if rest, ok := strings.CutPrefix(dir, place.SharedRuntime); ok {
+	if rest, ok := strings.CutPrefix(dir, agentpath.SharedRuntime); ok {
 		return strings.HasPrefix(rest, fmt.Sprintf("%d-", f.UID))
 	}
 	return path.IsAbs(dir)

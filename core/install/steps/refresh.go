@@ -3,13 +3,13 @@ package steps
 import (
 	"context"
 
-	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/install/crashguard"
 )
 
 // refreshService adds the guard to a service that an older version has registered. It never stops the agent. `pending`
 // is true if the service manager uses the new files only after a restart.
 func (inst *Installation) refreshService(ctx context.Context) (pending bool, err error) {
-	if inst.Record == nil || !guard.RunBy(inst.Record.Manager) {
+	if inst.Record == nil || !crashguard.RunBy(inst.Record.Manager) {
 		return false, nil
 	}
 	if err := inst.startManager(ctx); err != nil {

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -32,7 +32,7 @@ func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
 	return err
 }
 
-// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from place.Dirs.Fallback.
+// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.Fallback.
 // Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
 // owner.
 const ownFallback = `
@@ -134,7 +134,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 		return false, "", err
 	}
-	return false, rendered.Unit, register.Flush(ctx, inst.Remote)
+	return false, rendered.Unit, osservice.Flush(ctx, inst.Remote)
 }
 
 // RemoveFiles removes the files of the installation. Sessions that still run keep their
@@ -156,7 +156,7 @@ remove_tree "$1" "$2" "$3" || exit 1
 p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
 [ ! -d "$p" ] || flush "$p"`}
-	if _, err := inst.Remote.RunOK(ctx, inst.Scope == place.System, s); err != nil {
+	if _, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, s); err != nil {
 		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.Dirs.Data, err)
 	}
 	return false, inst.Dirs.Data, nil

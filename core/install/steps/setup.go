@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -17,7 +17,7 @@ type Setup struct {
 	// Managers returns the service-manager plugins for a platform. Launch starts such
 	// a plugin, and can be called from several goroutines.
 	Managers func(goos, goarch string) plugin.Managers
-	Launch   func(ctx context.Context, name string) (register.Manager, error)
+	Launch   func(ctx context.Context, name string) (osservice.Manager, error)
 	Signers  artifact.Signers
 	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
 	StayUp time.Duration

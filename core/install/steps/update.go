@@ -5,7 +5,7 @@ import (
 	"path"
 
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/install/crashguard"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -50,7 +50,7 @@ func repairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	if op.isDone(ctx) {
 		// The machine has the version that is wanted, so a return to it needs no more attention.
-		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, guard.ReturnLink)); err != nil {
+		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, crashguard.ReturnLink)); err != nil {
 			return false, err
 		}
 		op.progress.Doc.Artifact = describe(op.art)

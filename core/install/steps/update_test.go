@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/install/crashguard"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 )
 
 // unchecked is an agent whose checks the updater never sees. It answers only while the version "old" is current.
@@ -25,7 +25,7 @@ type unchecked struct {
 }
 
 func (u unchecked) Status(context.Context) (wire.AgentStatus, error) {
-	if to, _ := os.Readlink(filepath.Join(u.data, place.CurrentLink)); to != "versions/old" {
+	if to, _ := os.Readlink(filepath.Join(u.data, agentpath.CurrentLink)); to != "versions/old" {
 		return wire.AgentStatus{}, errors.New("no answer")
 	}
 	return wire.AgentStatus{Artifact: "old", StartedAt: wire.TimeOf(time.Now())}, nil
@@ -37,9 +37,9 @@ func (u unchecked) Update(context.Context, string, bool) error    { return u.tri
 // withTwoVersions returns an installation on this computer that runs the version "old", and also has "new".
 func withTwoVersions(t *testing.T, env *Setup) *Installation {
 	data := t.TempDir()
-	inst := env.NewInstallation(localConnection{}, &hostshell.Facts{}, place.User, place.Dirs{Data: data})
+	inst := env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{Data: data})
 	for _, id := range []string{"new", "old"} {
-		dir := filepath.Join(data, place.VersionsDir, id)
+		dir := filepath.Join(data, agentpath.VersionsDir, id)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 			if !HasCode(err, "rolled_back") {
 				t.Fatalf("passes=%v: got %v, want a rollback", passes, err)
 			}
-			if got := guard.LastReturn(inst.Dirs.Data); (got != nil) != passes {
+			if got := crashguard.LastReturn(inst.Dirs.Data); (got != nil) != passes {
 				t.Errorf("passes=%v: the record of the return is %+v", passes, got)
 			}
 		})

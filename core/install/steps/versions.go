@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"path"
 
-	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/install/crashguard"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -56,9 +56,9 @@ flush .`})
 	return nil
 }
 
-// noteReturn makes the agent warn that the machine has left a version which did not keep running (see guard.LastReturn).
+// noteReturn makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastReturn).
 func (inst *Installation) noteReturn(ctx context.Context, left, runs string) {
-	args := []string{inst.Dirs.Data, guard.EndedReturn(left, runs), guard.ReturnLink}
+	args := []string{inst.Dirs.Data, crashguard.EndedReturn(left, runs), crashguard.ReturnLink}
 	if _, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
 		inst.env.Verbosef("cannot record that the version has failed: %v", err)
 	}
@@ -67,7 +67,7 @@ func (inst *Installation) noteReturn(ctx context.Context, left, runs string) {
 // SetSkipped records on the machine that a version must not be installed automatically. The
 // record applies to every person who updates the machine. An empty id removes the record.
 func (inst *Installation) SetSkipped(ctx context.Context, id string) error {
-	file := path.Join(inst.Dirs.Data, place.SkippedVersionFile)
+	file := path.Join(inst.Dirs.Data, agentpath.SkippedVersionFile)
 	var err error
 	if id == "" {
 		err = inst.Remote.Remove(ctx, false, file)

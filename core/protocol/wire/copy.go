@@ -2,7 +2,7 @@ package wire
 
 const (
 	// PathTree starts the agent's part of a copy. The client sends a TreeRequest with POST. After
-	// the HTTP Upgrade, both sides speak the UpgradeTree protocol, which package core/protocol/tree implements.
+	// the HTTP Upgrade, both sides speak the UpgradeTree protocol, which package core/protocol/filecopy implements.
 	PathTree    = "/v1/tree"
 	UpgradeTree = "fleet-tree/1"
 )

@@ -15,7 +15,7 @@ const (
 )
 
 // OrderPhases says how a machine proves that an order's command has worked, and how it takes the command back. After
-// the command, the machine must always reach the plane again. Package agentd/carry describes the sequence.
+// the command, the machine must always reach the plane again. Package agentd/orderrun describes the sequence.
 type OrderPhases struct {
 	Verify *OrderScript `json:"verify,omitempty"`
 	Undo   *OrderScript `json:"undo,omitempty"`

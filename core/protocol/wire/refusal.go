@@ -9,7 +9,7 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/protocol/wire/privacy"
+	"fleet.example/fleet/core/protocol/wire/macprivacy"
 )
 
 // Refusal is an error with a code, returned by the agent's API and by failed copies. Code is one of the Code
@@ -70,7 +70,7 @@ func RefuseFile(err error, at string) *Refusal {
 		code, words = CodeForbidden, "the path leads out of the directories that this token allows"
 	}
 	// The advice is part of the message, because a copy reports each skipped file without a hint.
-	if hint := privacy.FileHint(runtime.GOOS, err, at); hint != "" {
+	if hint := macprivacy.FileHint(runtime.GOOS, err, at); hint != "" {
 		words += " (" + hint + ")"
 	}
 	return Refuse(code, "%s: %s", at, words)

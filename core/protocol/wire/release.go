@@ -143,7 +143,7 @@ type OrderEach struct {
 	Name Exact `json:"name"` // under which it arrives in $FLEET_FILES; one element of a path
 	// Digest stands for the content when two submissions are compared. It reveals nothing about it.
 	Digest string `json:"digest"`
-	// Sealed is an archive of package parcel whose only top entry is Name, encrypted with age for Order.Recipient. A
+	// Sealed is an archive of package filearchive whose only top entry is Name, encrypted with age for Order.Recipient. A
 	// signer can therefore pass it on without being able to read it.
 	Sealed []byte `json:"sealed"`
 }

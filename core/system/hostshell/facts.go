@@ -30,7 +30,7 @@ type Facts struct {
 	XDGDataHome string
 	Runtime     string // $XDG_RUNTIME_DIR, or ""
 	RunUser     bool   // /run/user/UID exists and belongs to the account
-	MachineID   string // see place.Facts; "" if unknown
+	MachineID   string // see agentpath.Facts; "" if unknown
 	Sudo        bool   // sudo works without a password; only set with AskSudo
 	Tools       map[string]bool
 	GitVer      string

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/redact"
 )
@@ -60,7 +60,7 @@ func CheckLabels(labels map[string]string) error {
 	if _, err := AllowedSilence(labels); err != nil {
 		return err
 	}
-	if err := standing.CheckLabels(labels); err != nil {
+	if err := releasestate.CheckLabels(labels); err != nil {
 		return err
 	}
 	if value, ok := labels[IntervalLabel]; ok {
@@ -105,11 +105,11 @@ func respell(word string) string {
 }
 
 // OwnLabels has the keys with the prefix "fleet." that mean something.
-var OwnLabels = []string{standing.FreezeLabel, IntervalLabel, SilenceLabel, standing.WindowLabel}
+var OwnLabels = []string{releasestate.FreezeLabel, IntervalLabel, SilenceLabel, releasestate.WindowLabel}
 
 // WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
 func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
-	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) && !strings.HasPrefix(key, standing.FrozenAtPrefix) {
+	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) && !strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
 		notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(OwnLabels, ", "))
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/joinfiles"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/staleimages"
 )
 
 // Item is one thing that needs attention.
@@ -43,10 +43,10 @@ type Facts struct {
 	LacksTeam     bool  // the machines follow a team that this computer does not have
 	Releases      []planner.Summary
 	ReleasesErr   error
-	Outdated      joinfiles.Names
-	ImageBuild    *operator.ImageBuild // of the first outdated image, or nil
+	Outdated      staleimages.Names
+	ImageBuild    *localstate.ImageBuild // of the first outdated image, or nil
 	WaitingCopies int
-	Approvals     map[string]operator.Approval // see operator.Plane.BegunApprovals
+	Approvals     map[string]localstate.Approval // see localstate.Plane.BegunApprovals
 }
 
 // Items returns what needs attention, causes before their effects. The result is never nil.

@@ -6,13 +6,13 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/problem"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/alertkind"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Concerns returns the machines that need attention. For an older plane, it derives them from the counts.
@@ -62,7 +62,7 @@ var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
 
 func (f *Facts) machines() (items []Item) {
 	for _, c := range Concerns(f.Overview) {
-		kind := cmp.Or(problem.Named(c.Kind).Machines, &problem.Machines{State: c.Kind}) // a newer plane can know more kinds
+		kind := cmp.Or(alertkind.Named(c.Kind).Machines, &alertkind.Machines{State: c.Kind}) // a newer plane can know more kinds
 		state := kind.State
 		if c.Kind == wire.ConcernHealth {
 			state = cmp.Or(f.stoppedChecks(c), state)
@@ -147,7 +147,7 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 	if age := m.LastCheckAgeS; age != nil {
 		days += int(*age / (24 * 60 * 60))
 	}
-	away := fmt.Sprintf("if %s may be off (last check %s ago)", m.arg, view.Age(m.LastCheckAgeS))
+	away := fmt.Sprintf("if %s may be off (last check %s ago)", m.arg, phrase.Age(m.LastCheckAgeS))
 	return append(steps,
 		remedy.Fix("if it should be on, check its power and its network").By(atMachine),
 		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
@@ -186,7 +186,7 @@ func (f *Facts) blocked(m subject) (steps []remedy.Step) {
 		switch {
 		case b.Code != wire.CodeDraining:
 			steps = append(steps, remedy.Look(fmt.Sprintf("%s has %s: %s", m.arg, b.Code, b.Detail)))
-			text := view.RemedyAt(b, m.arg, m.host)
+			text := phrase.RemedyAt(b, m.arg, m.host)
 			steps = append(steps, remedy.Fix(cmp.Or(text, "remove that cause")).By(m.who))
 		case f.canConnect(m):
 			return []remedy.Step{remedy.Fix("a person has drained it; to end that", m.connecting("undrain")...).By(m.who)}
@@ -235,7 +235,9 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 	return append(steps, remedy.Fix("fix the fault that the check reports; the warning ends when the check passes").By(m.who))
 }
 
-func isUnhealthy(m planner.MachineSummary) bool { return m.State == standing.Unhealthy || m.FailsCheck }
+func isUnhealthy(m planner.MachineSummary) bool {
+	return m.State == releasestate.Unhealthy || m.FailsCheck
+}
 
 // unhealthyIn returns the steps for a machine that fails the check of one release. "complete" means that no other step
 // helps until these steps are done.
@@ -247,7 +249,7 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 		return append(steps, remedy.Fix("first follow the steps for the release "+r.Name).By(member)), true
 	case in.Windowed != nil && in.Target != "" && !in.Lost:
 		steps = append(steps, f.stepBeforeWindow(r.Name, in))
-	case in.OnItsWay && in.State != standing.Unhealthy:
+	case in.OnItsWay && in.State != releasestate.Unhealthy:
 		steps = append(steps, remedy.Look("an order of "+r.Name+" is on its way", "order", "ls", "--machine", m.arg))
 	case in.OnItsWay:
 		return append(steps, remedy.Fix("wait for the order of "+r.Name+" that is on its way"),
@@ -297,7 +299,7 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		return append(steps, remedy.Fix("end the order that holds up the others").By(m.who))
 	}
 	for _, reason := range firstFew(oldest.WaitsFor) {
-		steps = append(steps, view.WaitStep(*oldest, word(reason), m.arg).By(m.who))
+		steps = append(steps, phrase.WaitStep(*oldest, word(reason), m.arg).By(m.who))
 	}
 	return append(steps, remedy.Remove("if it need not run", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
 }

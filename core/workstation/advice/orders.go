@@ -8,10 +8,10 @@ import (
 
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 func batchArg(submitter, id string) string { return word(submitter) + ":" + word(id) }
@@ -23,7 +23,7 @@ func (f *Facts) orders() (items []Item) {
 		if about := paused[0].About; about != nil && about.Release != nil && !about.CatchesUp {
 			lost += ", and " + about.Release.String() + " is then not good"
 		}
-		items = append(items, item("paused", view.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
+		items = append(items, item("paused", phrase.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
 			remedy.Look("", "order", "show", name),
 			remedy.Fix("bring back its silent machines; the batch then goes on").By(atMachine),
 			remedy.Remove("to give it up", "order", "cancel", name).By(f.Caller.member()).Destroying(lost)))
@@ -36,7 +36,7 @@ func (f *Facts) orders() (items []Item) {
 
 func (f *Facts) failures() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
-	it := item("failed_orders", view.Count(count, "order", "orders")+" failed", remedy.Look("", "order", "ls", "--unresolved"))
+	it := item("failed_orders", phrase.Count(count, "order", "orders")+" failed", remedy.Look("", "order", "ls", "--unresolved"))
 	if len(batches) == 0 {
 		it.Problem += " in the last 24 hours"
 		it.Steps = []remedy.Step{remedy.Look("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
@@ -53,7 +53,7 @@ func (f *Facts) failures() Item {
 	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).By(f.Caller.member()))
 	if count > 0 {
 		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").By(f.Caller.member()).
-			Destroying("this also clears the alarm for "+view.Count(count, "more order", "more orders")+", for everybody"))
+			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for everybody"))
 	}
 	return it
 }

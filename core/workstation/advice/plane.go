@@ -7,18 +7,18 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // FullDepot is the percentage from which the depot, or a share of it, needs attention.
 const FullDepot = 75
 
-// declared returns the problems whose text and steps are in problem.Kinds.
+// declared returns the problems whose text and steps are in alertkind.Kinds.
 func (f *Facts) declared() (items []Item) {
-	for _, kind := range problem.Kinds {
-		teamKnowsMore := kind.Name == problem.KeyEnds && f.Team != nil
+	for _, kind := range alertkind.Kinds {
+		teamKnowsMore := kind.Name == alertkind.KeyEnds && f.Team != nil
 		if kind.Machines != nil || kind.Detailed || teamKnowsMore {
 			continue
 		}
@@ -33,7 +33,7 @@ func (f *Facts) declared() (items []Item) {
 func (f *Facts) server() (items []Item) {
 	if f.ClockErr != nil {
 		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this computer is wrong, set its clock"),
-			problem.OnPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
+			alertkind.OnPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
 	items = append(items, f.declared()...)
 	items = append(items, f.depotSpace()...)
@@ -54,11 +54,11 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []remedy.Step{problem.OnPlaneHost(remedy.Fixes, "in a directory with root.key, which the account fleet must be able to read", problem.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "in a directory with root.key, which the account fleet must be able to read", alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
 	case wire.ExpiryRoot:
-		return []remedy.Step{problem.OnPlaneHost(remedy.Fixes, "make a new root, and give it to the machines", ""), remedy.Look("for the steps", "help", "rotate", "ca")}
+		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "make a new root, and give it to the machines", ""), remedy.Look("for the steps", "help", "rotate", "ca")}
 	}
-	return []remedy.Step{problem.OnPlaneHost(remedy.Fixes, "after renewing the certificate's file", "systemctl reload planed")}
+	return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "after renewing the certificate's file", "systemctl reload planed")}
 }
 
 func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
@@ -80,7 +80,7 @@ func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 func (f *Facts) joining() (items []Item) {
 	who := f.Caller.member()
 	if n := f.WaitingCopies; n > 0 {
-		items = append(items, item("waiting_copies", view.Count(n, "machine waits", "machines wait")+" for approval", remedy.Fix("", "approve", "--waiting").By(who)))
+		items = append(items, item("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval", remedy.Fix("", "approve", "--waiting").By(who)))
 	}
 	if names := f.Outdated.Images; len(names) > 0 {
 		name := word(names[0])
@@ -88,7 +88,7 @@ func (f *Facts) joining() (items []Item) {
 		if was := f.ImageBuild; was != nil {
 			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
 		}
-		items = append(items, item("outdated_image", view.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
+		items = append(items, item("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
 			build.By(who),
 			remedy.Remove("if nobody flashes it any more", "image", "retire", name).By(who).Destroying("the way in for its copies that have not joined")))
 	}
@@ -106,7 +106,7 @@ func (f *Facts) rotations() (items []Item) {
 		}
 	}
 	if g := f.Overview.GateRefused; g != nil {
-		items = append(items, item("gate_refused", view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
+		items = append(items, item("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
 			remedy.Look("", "ls", "--presence", "absent"),
 			remedy.Fix("wait a few minutes; a machine of yours fetches the right token by itself"),
 			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").By(atMachine)))
@@ -115,18 +115,18 @@ func (f *Facts) rotations() (items []Item) {
 }
 
 func (f *Facts) rotation(kind string, behind int) Item {
-	verb := view.RotateVerb(kind)
+	verb := phrase.RotateVerb(kind)
 	status := remedy.Look("", "rotate", verb, "--status")
 	if f.Caller.Role == wire.RoleLimited {
 		status.Who = f.Caller.owner()
 	}
-	it := item("rotation", "a rotation waits for "+view.Count(behind, "machine", "machines"), status,
+	it := item("rotation", "a rotation waits for "+phrase.Count(behind, "machine", "machines"), status,
 		remedy.Fix("wait; a machine follows with its next check"))
 	var ids []string
 	for _, s := range f.Rotations[kind].Stragglers {
 		if s.Machine != "" && !s.Left && s.Presence != wire.Present && len(ids) < wire.OverviewNames {
 			ids = append(ids, s.Machine)
-			it.Machines = append(it.Machines, view.MachineName(s.Name, s.Machine))
+			it.Machines = append(it.Machines, phrase.MachineName(s.Name, s.Machine))
 		}
 	}
 	if len(ids) == 0 {

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
@@ -166,7 +166,7 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	var hindered []planner.MachineSummary
 	for _, m := range r.Machines {
 		switch {
-		case m.State == standing.Unhealthy && m.Remedy != planner.RemedyEach: // the plane reports a failing check
+		case m.State == releasestate.Unhealthy && m.Remedy != planner.RemedyEach: // the plane reports a failing check
 		case m.ForeignEntry != "" && m.Remedy == planner.RemedySync && m.Obstacle == nil: // foreignEntries has the same step
 		case m.Obstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/problem"
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Team is what this computer knows of its team.
@@ -28,7 +28,7 @@ type Team struct {
 	Unstored    int // signed files that the depot lacks
 	Ignored     []string
 	Forked      bool
-	KeyAdvice   string // see operator.Dirs.TeamKeyAdvice
+	KeyAdvice   string // see localstate.Dirs.TeamKeyAdvice
 	Unsealed    int    // computers that lack the team's key
 	Ending      []team.KeyEnd
 	LastRemoval time.Time // when the latest key was removed
@@ -105,7 +105,7 @@ func (f *Facts) directory() (items []Item) {
 		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", remedy.Fix("once the depot answers", "team", "save")))
 	}
 	if t.Unsaved > 0 && f.Caller.IsMember {
-		items = append(items, item("team_unsaved", view.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
+		items = append(items, item("team_unsaved", phrase.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
 	}
 	switch {
 	case t.Forked:
@@ -214,8 +214,8 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 		return remedy.Fix("to finish the removal", "team", "rm", word(key.Person), "--key", key.Fingerprint).By(f.Caller.admin())
 	}
 	if key.OnlyOwner {
-		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: problem.PlaneAdmin, Destroys: "the access of all other keys and people to the plane",
-			Command: problem.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
+		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: alertkind.PlaneAdmin, Destroys: "the access of all other keys and people to the plane",
+			Command: alertkind.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
 	}
 	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that person's logins, tokens and waiting orders")
 }
@@ -230,7 +230,7 @@ func (f *Facts) keys() (items []Item) {
 		items = append(items, item("team_key", "this computer lacks the team's key", remedy.Fix("", "team", "save"),
 			remedy.Fix("after that", "team", "save").By("a member at a computer that has the key")))
 	case t.Unsealed > 0:
-		items = append(items, item("team_key", view.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", remedy.Fix("", "team", "save")))
+		items = append(items, item("team_key", phrase.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", remedy.Fix("", "team", "save")))
 	}
 	admin := f.Caller.admin()
 	for _, key := range f.Team.Ending {

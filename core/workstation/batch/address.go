@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // fetchWithin limits the wait for one machine's address.
@@ -83,7 +83,7 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 
 // fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
 // SSH account, host key and machine record (R5). After a failure, it returns "known" unchanged.
-func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known operator.Address) (operator.Address, error) {
+func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known localstate.Address) (localstate.Address, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
 	defer cancel()
 	id, err := c.Agents.Identity(ctx, m)

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 const codeNotJoined = "not_joined"
@@ -36,7 +36,7 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 // openAdmitted gets the sealed address of a machine that this computer or its team admitted in advance, opens it and
 // stores it. Until a team's machine has joined, it returns the one-time address without storing it. For other machines,
 // and if the plane has no sealed address, it returns "known" unchanged.
-func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known operator.Address) (operator.Address, error) {
+func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known localstate.Address) (localstate.Address, error) {
 	kept, err := f.Plane.Admissions().Get(m.ID)
 	if err != nil {
 		return known, err
@@ -114,7 +114,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
 		p.Addressees = remaining
-		p.by.Progress.Notef("fleet: left out, because the admission is not used: %s", view.Names(unused))
+		p.by.Progress.Notef("fleet: left out, because the admission is not used: %s", phrase.Names(unused))
 	}
 }
 

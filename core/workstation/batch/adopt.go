@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // A retry from a record lends the person's key to what somebody else has written. It must therefore order nothing that the
 // record's signer could not order now, and must read no local file (R52).
 
 // adoptJob makes a job from the team's record ready for this person's signature. "submitter" is that of the batch.
-func (m *TeamRecords) adoptJob(p *operator.Plane, job *Job, submitter string, from *teamRecord, now time.Time) error {
+func (m *TeamRecords) adoptJob(p *localstate.Plane, job *Job, submitter string, from *teamRecord, now time.Time) error {
 	rights, err := m.readRights(p, from, job.Machines)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ type signerRights struct {
 	outside []string        // the names of the machines on which the key does not count
 }
 
-func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []lookup.Machine) (signerRights, error) {
+func (m *TeamRecords) readRights(p *localstate.Plane, of *teamRecord, machines []lookup.Machine) (signerRights, error) {
 	rights := signerRights{inTeam: map[string]bool{}}
 	if _, key := m.team.Holder(of.key); key != nil {
 		signer, err := teamlist.ParseKey(key.Line)

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Cancellation is the state of some orders after their waiting ones were cancelled.
@@ -93,16 +93,16 @@ func (s *Cancellation) Verdict(stopped bool) error {
 	case open == 0:
 		return nil
 	case !stopped:
-		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", view.Count(open, "order is", "orders are")).
+		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", phrase.Count(open, "order is", "orders are")).
 			WithSteps(remedy.Remove("to end them too", "order", "cancel", "--running", name).
 				Destroying("the unfinished work of the running orders"))
 	case refused > 0:
-		return fault.New(fault.Refused, "not_stopped", "cannot end %s", view.Count(refused, "order", "orders")).WithSteps(askSigner)
+		return fault.New(fault.Refused, "not_stopped", "cannot end %s", phrase.Count(refused, "order", "orders")).WithSteps(askSigner)
 	case undoing > 0:
-		return fault.New(fault.NotYet, "not_yet", "%s being undone; another --running would end the undo", view.Count(undoing, "order is", "orders are")).
+		return fault.New(fault.NotYet, "not_yet", "%s being undone; another --running would end the undo", phrase.Count(undoing, "order is", "orders are")).
 			WithSteps(remedy.Look("", "order", "wait", name))
 	}
-	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets the request after its next check", view.Count(open, "order has", "orders have")).
+	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets the request after its next check", phrase.Count(open, "order has", "orders have")).
 		WithSteps(remedy.Look("", "order", "wait", name))
 }
 

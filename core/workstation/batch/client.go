@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Printer tells a person what happens. Its methods are safe for concurrent use.
@@ -33,8 +33,8 @@ type Agents interface {
 type Client struct {
 	*Finder
 	Key   Key
-	Depot *operator.Depot // nil if the person has not chosen one
-	Dirs  operator.Dirs   // remembers how a bucket takes uploads
+	Depot *localstate.Depot // nil if the person has not chosen one
+	Dirs  localstate.Dirs   // remembers how a bucket takes uploads
 	// DepotClient returns the client of the depot for meetings.
 	DepotClient func(depot.Location) *depot.Client
 	Agents      Agents // fetches missing addresses
@@ -92,7 +92,7 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 		}
 	}
 	if known > 0 {
-		c.Progress.Notef("fleet: %s already submitted, and no machine runs an order twice", view.Count(known, "order was", "orders were"))
+		c.Progress.Notef("fleet: %s already submitted, and no machine runs an order twice", phrase.Count(known, "order was", "orders were"))
 	}
 	slices.SortStableFunc(members, func(x, y Member) int { return nameset.Compare(x.Name, y.Name) })
 	return members, nil

@@ -11,18 +11,18 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // An entry of --each is chosen by the name under which this computer or its team knows a machine, or by a signed label,
@@ -92,7 +92,7 @@ func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), orderspec.NearMiss(machine, d.Names()))
 	}
 	var archive boundedBuffer
-	packer := parcel.NewPacker(&archive)
+	packer := filearchive.NewPacker(&archive)
 	packer.Symlinks = true
 	err := packer.AddAs(path, string(as))
 	if err == nil {
@@ -212,7 +212,7 @@ func noteWithheld(progress Printer, addressees []*Addressee) {
 			}
 			return same
 		})
-		progress.Notef("fleet: %s: %s; %s", view.Names(names), why.Msg, why.Hint)
+		progress.Notef("fleet: %s: %s; %s", phrase.Names(names), why.Msg, why.Hint)
 	}
 }
 
@@ -240,7 +240,7 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 }
 
 // knownName returns the name that chooses a machine's entry.
-func knownName(p *operator.Plane, m lookup.Machine) (string, error) {
+func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 	known, err := p.Machines().Address(m.ID)
 	if err != nil {
 		return "", err

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
@@ -181,7 +181,7 @@ func FilesDigest(files LocalFiles) (string, error) {
 }
 
 func packFiles(w io.Writer, files LocalFiles) error {
-	packer := parcel.NewPacker(w)
+	packer := filearchive.NewPacker(w)
 	packer.Symlinks = true
 	for _, path := range files.Paths() {
 		if err := packer.Add(path); err != nil {

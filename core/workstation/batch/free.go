@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Neither the plane nor the depot knows which files belong to a batch, so the computer that has uploaded them frees them.
@@ -30,14 +30,14 @@ import (
 const freeWithin = 10 * time.Second
 
 // FreeFiles frees the files of the batches that need no retry. "only" names one batch, or is empty.
-func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) error {
+func (f *Finder) FreeFiles(ctx context.Context, d *localstate.Depot, only string) error {
 	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isReplaced(ctx, b, nil) }
 	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, finished)
 	return err
 }
 
 // FreeTeamFiles is like FreeFiles, for the files that the team's other computers have uploaded.
-func (f *Finder) FreeTeamFiles(ctx context.Context, d *operator.Depot) error {
+func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	shared := f.TeamRecords(d)
 	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
 		return nil
@@ -205,7 +205,7 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 }
 
 // freeUploads frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.
-func (f *Finder) freeUploads(ctx context.Context, d *operator.Depot, selected func(*Upload) bool, finished func(context.Context, wire.Batch) bool) (freed int, err error) {
+func (f *Finder) freeUploads(ctx context.Context, d *localstate.Depot, selected func(*Upload) bool, finished func(context.Context, wire.Batch) bool) (freed int, err error) {
 	builtIn, isBuiltIn := d.BuiltIn()
 	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
 		return 0, nil

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // IDForm describes a valid ID of an order or a batch.
@@ -48,7 +48,7 @@ func ParseReference(word string) (Reference, error) {
 
 // Finder finds the orders that an ORDER argument names.
 type Finder struct {
-	Plane    *operator.Plane
+	Plane    *localstate.Plane
 	Client   *planeclient.Client
 	Store    *Store
 	Results  Results
@@ -58,7 +58,7 @@ type Finder struct {
 }
 
 // NewFinder returns a Finder for a plane.
-func NewFinder(p *operator.Plane, client *planeclient.Client, progress Printer) *Finder {
+func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer) *Finder {
 	results := NewResults(p, client)
 	return &Finder{Plane: p, Client: client, Store: results.store, Results: results, Progress: progress}
 }
@@ -202,7 +202,7 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 	if ref.Machine != "" {
 		example = ref.Machine + "/" + example
 	}
-	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.Id, view.Names(submitters)).
+	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.Id, phrase.Names(submitters)).
 		WithSteps(remedy.Fix("name the person too, for example " + printable.Shell(example)))
 }
 

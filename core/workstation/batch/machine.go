@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // OrderMachine resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
@@ -26,7 +26,7 @@ func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) 
 
 // machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this computer knows.
-func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
+func machineForOrders(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
 	l, addressed, local := p.Machines().FindAddressed(word)
 	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).

@@ -9,10 +9,10 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // An order has the window of its command, or else the window in its machine's signed label. If that window cannot be read,
@@ -77,7 +77,7 @@ func (c *Client) labelsOf(machine string) (map[string]string, error) {
 	return entry.Labels, err
 }
 
-// hasLabelWindow reports whether standing.WindowLabel applies to a machine's order, unless the command has --window.
+// hasLabelWindow reports whether releasestate.WindowLabel applies to a machine's order, unless the command has --window.
 func (j *Job) hasLabelWindow(machine string) bool {
 	w := &j.Work
 	if w.Release != nil {
@@ -104,12 +104,12 @@ func (p *Plan) readWindowLabels() error {
 			return err
 		}
 		if !a.job.followsLabel(a.ID) {
-			a.overridesLabel = standing.OverridesWindow(labels, a.job.Work.Window)
+			a.overridesLabel = releasestate.OverridesWindow(labels, a.job.Work.Window)
 			continue
 		}
-		if a.labelWindow, err = standing.Window(labels); err != nil {
+		if a.labelWindow, err = releasestate.Window(labels); err != nil {
 			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order, because the machine has an invalid %s", err).
-				WithSteps(remedy.Fix("", "label", a.Label(), standing.WindowLabel+"=WINDOW").WithPlaceholder())
+				WithSteps(remedy.Fix("", "label", a.Label(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
 		}
 	}
 	return nil
@@ -170,9 +170,9 @@ func (p *Plan) noteLabelWindows() {
 		}
 	}
 	if len(overridden) > 0 {
-		p.by.Progress.Notef("fleet: warning: --window overrides %s of %s", standing.WindowLabel, view.Names(overridden))
+		p.by.Progress.Notef("fleet: warning: --window overrides %s of %s", releasestate.WindowLabel, phrase.Names(overridden))
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
-		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", view.Names(names[words]), standing.WindowLabel, words)
+		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.Names(names[words]), releasestate.WindowLabel, words)
 	}
 }

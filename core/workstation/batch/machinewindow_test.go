@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestWindowMustOpenBeforeExpiry(t *testing.T) {
@@ -30,10 +30,10 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 	monday := time.Date(2027, 1, 4, 2, 0, 0, 0, time.UTC)
 	const month = 30 * 24 * time.Hour
 	files := []orderspec.FileName{orderspec.LastName("build")}
-	bucket := new(operator.Depot)
-	builtIn := &operator.Depot{Storage: depot.BuiltIn{}}
+	bucket := new(localstate.Depot)
+	builtIn := &localstate.Depot{Storage: depot.BuiltIn{}}
 	for name, test := range map[string]struct {
-		depot *operator.Depot
+		depot *localstate.Depot
 		work  orderspec.Work
 		now   time.Time
 		hint  string // empty if the machine gets its order

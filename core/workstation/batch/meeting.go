@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // meetingOrderLife is how long the order for a meeting waits for its machine.
@@ -25,7 +25,7 @@ const meetingOrderLife = 10 * time.Minute
 
 // Invitation is the result of Invite for one machine.
 type Invitation struct {
-	Meeting *operator.Meeting // nil unless the plane may have the order
+	Meeting *localstate.Meeting // nil unless the plane may have the order
 	Err     error
 }
 
@@ -81,7 +81,7 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machi
 }
 
 // signMeetings gives each addressee a signed order with a place and keys of its own.
-func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*operator.Meeting, error) {
+func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*localstate.Meeting, error) {
 	if len(addressees) == 0 {
 		return nil, nil
 	}
@@ -95,7 +95,7 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 		return nil, err
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	meetings := map[*Addressee]*operator.Meeting{}
+	meetings := map[*Addressee]*localstate.Meeting{}
 	for _, a := range addressees {
 		a.order = orderFor(a, 0, now)
 		if meetings[a], err = a.addMeeting(room, c.Plane.Login().Person(), until); err != nil {
@@ -115,11 +115,11 @@ func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client
 	if errors.Is(err, depot.ErrNoMeetings) {
 		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask its operator to install the new depotd, and to run systemctl restart depotd"))
 	}
-	return room, operator.DepotFault(err)
+	return room, localstate.DepotFault(err)
 }
 
 // addMeeting completes the addressee's order, and returns the person's side of the meeting.
-func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*operator.Meeting, error) {
+func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*localstate.Meeting, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -137,5 +137,5 @@ func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
 	a.signed.text, err = a.order.Text()
 	pass := wire.MeetingPass{Name: a.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
-	return &operator.Meeting{Machine: a.ID, Order: a.order.ID, Until: until, Pass: pass}, err
+	return &localstate.Meeting{Machine: a.ID, Order: a.order.ID, Until: until, Pass: pass}, err
 }

@@ -4,8 +4,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Member is a machine of a batch.
@@ -24,7 +24,7 @@ type Member struct {
 
 // MayHaveRun returns the error for an order whose outcome was lost in a restore.
 func MayHaveRun(o wire.OrderRecord) error {
-	name := view.OrderName(o)
+	name := phrase.OrderName(o)
 	return fault.New(fault.Failure, o.Code, "the order %s may have run: the plane was restored from a backup, and the machine has not said", name).
 		WithSteps(remedy.Look("the plane asks the machine at its next check; to see the answer", "order", "show", name))
 }

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // This file decides what an older agent or plane cannot get. orderFor has the form of an order for an older agent.
@@ -112,7 +112,7 @@ func checkAgents(addressees []*Addressee) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
+	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, phrase.Names(names)).
 		WithSteps(
 			remedy.Fix("", slices.Concat([]string{"update"}, nameset.Fold(names), []string{"--or-order"})...),
 			remedy.Fix("a machine that has never checked counts as too old"),

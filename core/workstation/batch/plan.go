@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Request describes one round of a batch.
@@ -234,7 +234,7 @@ func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
 	current, err := p.by.Results.Orders(ctx, filter)
 	if err != nil {
 		for _, a := range retried {
-			a.Err = fmt.Errorf("cannot read the retry of the order %s: %w", view.OrderName(a.Order), err)
+			a.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.OrderName(a.Order), err)
 		}
 		return
 	}
@@ -276,6 +276,6 @@ func (p *Plan) neverRuns(a *Addressee) error {
 	if a.Known {
 		why = "it was already submitted"
 	}
-	return fault.New(fault.Refused, code, "the order %s does not run, because %s: it is %s", view.OrderName(o), why, view.OrderState(o)).
+	return fault.New(fault.Refused, code, "the order %s does not run, because %s: it is %s", phrase.OrderName(o), why, phrase.OrderState(o)).
 		WithSteps(steps...)
 }

@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Results reads orders from the plane, and verifies each result with the key of its machine (R48). Package planeclient
@@ -17,7 +17,7 @@ type Results struct {
 }
 
 // NewResults returns the Results of a plane, for a caller that has no Finder.
-func NewResults(p *operator.Plane, client *planeclient.Client) Results {
+func NewResults(p *localstate.Plane, client *planeclient.Client) Results {
 	return Results{client, NewStore(p)}
 }
 

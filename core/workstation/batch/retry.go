@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // RetryOptions says how a retry differs from the round before it.
@@ -219,7 +219,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 			if unseen[o.Machine] && !own && !o.Meeting && o.StartedAt != nil { // the list begins with the latest order
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
-				later[name] = append(later[name], view.MachineName(o.MachineName, o.Machine))
+				later[name] = append(later[name], phrase.MachineName(o.MachineName, o.Machine))
 			}
 			return nil
 		})

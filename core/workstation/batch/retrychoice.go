@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // This file decides which machines a retry orders, and with which command. It reads and sends nothing.
@@ -139,7 +139,7 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	isWhole := n.found.Batch != nil
 	for _, o := range n.Orders() {
 		if o.MayHaveRun() && isWhole { // only MACHINE/ID repeats such an order
-			choice.unsure = append(choice.unsure, view.MachineName(o.MachineName, o.Machine))
+			choice.unsure = append(choice.unsure, phrase.MachineName(o.MachineName, o.Machine))
 			continue
 		}
 		if !n.Repeats(o) {
@@ -147,7 +147,7 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 		}
 		from := records.ofOrder(o)
 		if from == nil {
-			return choice, errNotRecorded(n.Batch(), "the order "+view.OrderName(o))
+			return choice, errNotRecorded(n.Batch(), "the order "+phrase.OrderName(o))
 		}
 		choice.machines[from] = append(choice.machines[from], wire.MachinePlace{Name: o.MachineName, ID: o.Machine})
 	}

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // outputLife is how long a depot accepts and keeps objects after the order's expiry time.
@@ -64,7 +64,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && withFiles:
-		return fmt.Errorf("%w; nothing was submitted", operator.DepotFault(err))
+		return fmt.Errorf("%w; nothing was submitted", localstate.DepotFault(err))
 	case err != nil:
 		p.noRoom = err
 	}
@@ -160,7 +160,7 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 		}
 	}
 	if err != nil {
-		c.Progress.Notef("fleet: %s; the output of %s stays there", err, view.Names(names))
+		c.Progress.Notef("fleet: %s; the output of %s stays there", err, phrase.Names(names))
 	}
 	return able, nil
 }
@@ -193,7 +193,7 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	if c.Plane.Membership().FollowsDepot() { // the depot can withhold a removal, so any machine's report counts
 		err = c.Plane.Lists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
 	} else if err = c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
-		err = fmt.Errorf("%w; %s", err, view.PullHint)
+		err = fmt.Errorf("%w; %s", err, phrase.PullHint)
 	}
 	if err != nil {
 		c.lacksList = true

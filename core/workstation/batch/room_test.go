@@ -10,12 +10,12 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b := newBench(t, 2)
-	b.Depot = &operator.Depot{Storage: &s3.Bucket{Uploads: s3.Puts}}
+	b.Depot = &localstate.Depot{Storage: &s3.Bucket{Uploads: s3.Puts}}
 	job := new(Job)
 	addressees := []*Addressee{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
 	if able, err := b.ableToUpload(addressees); err != nil || len(able) != 1 || able[0] != addressees[0] || !strings.Contains(b.notes.String(), "box1 is too old") {

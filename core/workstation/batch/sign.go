@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // Key is the person's SSH key.
@@ -115,7 +115,7 @@ func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, 
 		return err
 	}
 	if touch {
-		c.Progress.Notef("touch your security key to sign %s %s", what, view.Count(len(addressees), "machine", "machines"))
+		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.Count(len(addressees), "machine", "machines"))
 	}
 	signature, err := c.Key.Sign(tree.Message(), wire.NamespaceBatch)
 	if err != nil {

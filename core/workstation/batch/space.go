@@ -9,12 +9,12 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // DepotUsage returns how full the built-in depot is. It returns nil for a bucket, and if the depot does not say.
@@ -23,7 +23,7 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 	if !isBuiltIn {
 		return nil
 	}
-	usage, err := operator.DepotUsage(ctx, builtIn, c.Plane.Team())
+	usage, err := localstate.DepotUsage(ctx, builtIn, c.Plane.Team())
 	if err != nil {
 		c.Progress.Verbosef("cannot tell how full the depot is: %v", err)
 		return nil
@@ -34,13 +34,13 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 // prepareSpace refuses files that can never fit, before their upload. If they would crowd the depot, it frees the files of the
 // team's earlier batches, because a job in a fresh container has no local record of them.
 func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
-	survey, err := parcel.Measure(job.Files.Paths())
+	survey, err := filearchive.Measure(job.Files.Paths())
 	size := survey.Bytes
-	if errors.Is(err, parcel.ErrTooLarge) {
+	if errors.Is(err, filearchive.ErrTooLarge) {
 		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
 	}
 	for _, loss := range slices.Sorted(maps.Keys(survey.Losses)) {
-		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, view.Names(survey.Losses[loss]))
+		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.Names(survey.Losses[loss]))
 	}
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // asking takes as long as trying
 	if err != nil || job.Files.Empty() || smallVersion {                // the upload reports a file that it cannot read

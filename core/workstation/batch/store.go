@@ -10,19 +10,19 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Store is what this computer keeps of its batches: records, tickets and uploads. The plane cannot read an order, so only
 // a record says what the command was. A Store is safe for concurrent use.
 type Store struct {
-	plane   *operator.Plane
-	dirs    operator.BatchDirs
+	plane   *localstate.Plane
+	dirs    localstate.BatchDirs
 	tickets ticketIndex
 }
 
 // NewStore returns the store in a plane's state.
-func NewStore(p *operator.Plane) *Store { return &Store{plane: p, dirs: p.BatchDirs()} }
+func NewStore(p *localstate.Plane) *Store { return &Store{plane: p, dirs: p.BatchDirs()} }
 
 // LocalRecord is this computer's record of a submission. Each record has a file of its own, so processes that add
 // machines to the same batch need no lock. If several records name a machine, the latest one counts.

@@ -10,12 +10,12 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func newStore(t *testing.T) *Store {
 	env := map[string]string{"HOME": t.TempDir()}
-	dirs := operator.DirsOf(func(name string) string { return env[name] })
+	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	plane, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)

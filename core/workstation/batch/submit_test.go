@@ -24,8 +24,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // securityKey counts its touches.
@@ -73,7 +73,7 @@ func newBench(t *testing.T, machines int) *bench {
 	t.Cleanup(server.Close)
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
-	dirs := operator.DirsOf(func(name string) string { return env[name] })
+	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.Of("fs_x")})
 	key, keyErr := order.NewKey()
@@ -87,7 +87,7 @@ func newBench(t *testing.T, machines int) *bench {
 	for i := range machines {
 		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
-		if err := plane.Machines().KeepAddress(m.ID, operator.Address{Value: address.String()}); err != nil {
+		if err := plane.Machines().KeepAddress(m.ID, localstate.Address{Value: address.String()}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -30,7 +30,7 @@ const (
 type TeamRecords struct {
 	progress Printer
 	team     *teamdir.View
-	depot    *operator.Depot
+	depot    *localstate.Depot
 	records  map[string][]*teamRecord // by recordDir, the oldest first
 	kept     map[string]int           // bytes by signer; see maxLimitedRecords
 
@@ -39,7 +39,7 @@ type TeamRecords struct {
 }
 
 // TeamRecords returns the records in a depot, or nil unless the plane's team has a chain. d may be nil.
-func (f *Finder) TeamRecords(d *operator.Depot) *TeamRecords {
+func (f *Finder) TeamRecords(d *localstate.Depot) *TeamRecords {
 	if !f.Plane.Team().Mode().HasChain() || d == nil {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 		}
 	})
 	if err != nil {
-		return operator.DepotFault(err)
+		return localstate.DepotFault(err)
 	}
 	for _, dir := range dirs {
 		m.records[dir] = nil
@@ -245,6 +245,6 @@ func (m *TeamRecords) loadUploads(ctx context.Context) (batches []string, err er
 
 // noteFault prints an error of the depot with its hint.
 func noteFault(progress Printer, what string, err error) {
-	f := fault.Of(operator.DepotFault(err))
+	f := fault.Of(localstate.DepotFault(err))
 	progress.Notef("fleet: %s", strings.TrimSuffix(fmt.Sprintf("%s: %s; %s", what, f.Msg, strings.ReplaceAll(f.Hint, "\n", "; ")), "; "))
 }

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 const uploadPrefix = "upload."
@@ -24,7 +24,7 @@ type Upload struct {
 	// Submitter and Machines are set once the plane has accepted orders. Machines is the most that it has accepted at once.
 	Submitter string    `json:"submitter,omitempty"`
 	Machines  int       `json:"machines,omitempty"`
-	Depot     string    `json:"depot"` // see operator.Depot.Name
+	Depot     string    `json:"depot"` // see localstate.Depot.Name
 	Until     time.Time `json:"until"` // when the URLs end
 	// Slot and Token are a depot.Receipt. They are empty for a bucket.
 	Slot  string           `json:"slot,omitempty"`
@@ -55,7 +55,7 @@ func (s *Store) dropUpload(u *Upload) error {
 
 // Uploads returns the records of the files in a depot. It removes the records that have expired, and skips those that
 // it cannot read.
-func (s *Store) Uploads(d *operator.Depot) (list []*Upload) {
+func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 	for _, name := range s.dirs.Uploads.Files() {
 		u := &Upload{file: name}
 		switch {

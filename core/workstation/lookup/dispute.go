@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // A link keeps the name that its machine had, so that a plane cannot lead a command elsewhere. After somebody else has
@@ -17,7 +17,7 @@ import (
 // records a dispute. A command that needs only SSH asks the plane only about a recorded dispute. An ID always works.
 
 // CheckPlaneName returns an error if the plane has found m by its name, and a link uses that name for another machine.
-func CheckPlaneName(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string, m wire.Machine) error {
+func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string, m wire.Machine) error {
 	if m.Name != word {
 		return nil
 	}
@@ -30,7 +30,7 @@ func CheckPlaneName(ctx context.Context, p *operator.Plane, client *planeclient.
 
 // CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane does not say, a
 // recorded dispute counts.
-func CheckLinkName(ctx context.Context, p *operator.Plane, client *planeclient.Client, l operator.Link) error {
+func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
 	m, err := AtPlane(ctx, client, l.Name, true)
 	settled := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
 	if err == nil {
@@ -43,32 +43,32 @@ func CheckLinkName(ctx context.Context, p *operator.Plane, client *planeclient.C
 	case !recorded:
 		return nil
 	case settled:
-		return p.Links().SetDisputes(ctx, map[string]operator.Dispute{l.Name: {}})
+		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: {}})
 	}
 	return disputed(p, l.Name, d)
 }
 
 // compare records a dispute and returns it as an error, unless the plane's machine with the link's name is the linked
 // one, or the linked one is deleted.
-func compare(ctx context.Context, p *operator.Plane, client *planeclient.Client, l operator.Link, atPlane string) error {
+func compare(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
 	if atPlane == l.Machine {
 		return nil
 	}
 	if _, err := client.Machine(ctx, l.Machine); err != nil && fault.Of(err).Exit == fault.NotFound {
 		return nil
 	}
-	d := operator.Dispute{Linked: l.Machine, AtPlane: atPlane}
-	p.Links().SetDisputes(ctx, map[string]operator.Dispute{l.Name: d}) // the command stops, even if the state is read-only
+	d := localstate.Dispute{Linked: l.Machine, AtPlane: atPlane}
+	p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: d}) // the command stops, even if the state is read-only
 	return disputed(p, l.Name, d)
 }
 
-func recordedDispute(p *operator.Plane, l operator.Link) (operator.Dispute, bool) {
+func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.Dispute, bool) {
 	all, _ := p.Links().Disputes() // a damaged file must not keep a person from the machines
 	d := all[l.Name]
 	return d, d.Linked == l.Machine
 }
 
-func disputed(p *operator.Plane, name string, d operator.Dispute) *fault.Error {
+func disputed(p *localstate.Plane, name string, d localstate.Dispute) *fault.Error {
 	hint := "use the ID; to accept the plane's names, link the machines again:"
 	links, _ := p.Links().All()
 	for _, l := range links {
@@ -84,7 +84,7 @@ func disputed(p *operator.Plane, name string, d operator.Dispute) *fault.Error {
 }
 
 // CheckRecorded returns an error if a dispute about the link's name is recorded. It does not ask the plane.
-func CheckRecorded(p *operator.Plane, l operator.Link) error {
+func CheckRecorded(p *localstate.Plane, l localstate.Link) error {
 	if d, recorded := recordedDispute(p, l); recorded {
 		return disputed(p, l.Name, d)
 	}

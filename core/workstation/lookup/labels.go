@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // A stolen plane must not choose who gets a secret (R48). A command that changes something therefore leaves out a machine
@@ -44,7 +44,7 @@ func labelWord(labels map[string]string, key string) string {
 
 // CheckedPlaces returns the machines that a filter selects by the plane's labels or by their signed ones. leftOut has an
 // error for each of them about which the two disagree.
-func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+func CheckedPlaces(ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil {
 		return nil, nil, err
@@ -109,7 +109,7 @@ const maxChecked = 1 << 20
 
 // LeaveOutUnmatched sets Machine.LeftOut if a machine has signed labels that the selector does not match. It is for
 // machines that the plane has selected earlier.
-func LeaveOutUnmatched(p *operator.Plane, text string, machines []*Machine) error {
+func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) error {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil || len(signed) == 0 {
 		return err

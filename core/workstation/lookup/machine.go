@@ -5,16 +5,16 @@ package lookup
 
 import (
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Machine is one of the machines on which a command runs.
 type Machine struct {
 	ID, Name string
 	// Link holds the SSH destination. It is nil if there is no link on this computer.
-	Link *operator.Link
+	Link *localstate.Link
 	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
 	LeftOut error
 }
@@ -27,8 +27,8 @@ func (m Machine) Label() string {
 	return printable.Line(m.Name)
 }
 
-// About is view.About for this machine.
-func (m Machine) About(doc any) any { return view.About(m.ID, m.Name, doc) }
+// About is phrase.About for this machine.
+func (m Machine) About(doc any) any { return phrase.About(m.ID, m.Name, doc) }
 
 // IDs returns the IDs of the machines.
 func IDs(machines []Machine) []string {
@@ -40,12 +40,12 @@ func IDs(machines []Machine) []string {
 }
 
 // WithLinks returns the machines together with the links that this computer has for them.
-func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
+func WithLinks(p *localstate.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	links, err := p.Links().All()
 	if err != nil {
 		return nil, err
 	}
-	by := make(map[string]*operator.Link, len(links))
+	by := make(map[string]*localstate.Link, len(links))
 	for i := range links {
 		by[links[i].Machine] = &links[i]
 	}

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // planAbort plans a rollback with the method planner.Aborts.
@@ -31,7 +31,7 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 		if len(late) == 0 {
 			return orders.Apply(ctx)
 		}
-		b.client.Progress.Notef("fleet: these machines have just begun %s, and go back too: %s", rollback.From.Mark(), view.Names(history.NamesOf(late)))
+		b.client.Progress.Notef("fleet: these machines have just begun %s, and go back too: %s", rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
 		more, err := b.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return Sent{}, err

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // prepareAgain limits a Sync to the machines of --again, and first gives them their new entries.
@@ -32,7 +32,7 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	}
 	for _, m := range machines {
 		if m.Lost {
-			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.DisplayName(), view.Clean(m.Has.String()))
+			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.DisplayName(), phrase.Clean(m.Has.String()))
 		}
 	}
 	return nil
@@ -105,9 +105,9 @@ func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, content 
 
 func (b *Book) noteEntries(r *history.Release, verb string, changed, same []string) {
 	if len(changed) > 0 {
-		b.client.Progress.Notef("%s the entries of %s in %s", verb, view.Names(changed), r.Name)
+		b.client.Progress.Notef("%s the entries of %s in %s", verb, phrase.Names(changed), r.Name)
 	}
 	if len(same) > 0 {
-		b.client.Progress.Notef("the entries of %s in %s are the same as before", view.Names(same), r.Name)
+		b.client.Progress.Notef("the entries of %s in %s are the same as before", phrase.Names(same), r.Name)
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // eachSource returns the entries for the orders of a version that has entries. It notes each choice in the machine's basis, if any.
@@ -92,7 +92,7 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 		return err
 	}
 	if len(unused) > 0 {
-		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, view.Names(unused))
+		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, phrase.Names(unused))
 	}
 	set.NoteUnknown()
 	return nil

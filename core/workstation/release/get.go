@@ -12,14 +12,14 @@ import (
 	"path/filepath"
 	"slices"
 
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -109,8 +109,8 @@ func (b *Book) writeFiles(ctx context.Context, v *history.Revision, dir string) 
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	_, err := parcel.Unpack(v.Content.Files.Open(ctx, b.shelf.Store), dir, true)
-	return operator.DepotFault(err)
+	_, err := filearchive.Unpack(v.Content.Files.Open(ctx, b.shelf.Store), dir, true)
+	return localstate.DepotFault(err)
 }
 
 // writeEntries writes the entry that each machine gets with a version, in the form that --each reads.
@@ -144,7 +144,7 @@ func unpackEntry(archive []byte, parent, path string) error {
 		return err
 	}
 	defer rmtree.Remove(scratch)
-	if _, err := parcel.Unpack(bytes.NewReader(archive), scratch, true); err != nil {
+	if _, err := filearchive.Unpack(bytes.NewReader(archive), scratch, true); err != nil {
 		return err
 	}
 	top, err := os.ReadDir(scratch)

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/storage"
@@ -128,7 +128,7 @@ func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.
 		signer := r.Rights.SignerOf(o)
 		file, err := b.shelf.Store.Get(ctx, o.Name)
 		if err != nil {
-			return operator.DepotFault(err)
+			return localstate.DepotFault(err)
 		}
 		signed, err := storage.OpenDocument[history.Header](b.shelf.Team.Chain.Identity, o, file)
 		hasCounted := err == nil && signed.Signer == signer && r.OnceAcceptedEntries(v.SetID, signer)

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/storage"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // maxLeftOut limits the names that NoteLeftOut collects from the plane.
@@ -45,7 +45,7 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 	var names []string
 	_, _ = b.client.Client.EachMachine(ctx, *s.Filter(), func(m wire.Machine, _ int) error {
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
-			names = append(names, strings.Clone(view.MachineName(m.Name, m.ID)))
+			names = append(names, strings.Clone(phrase.MachineName(m.Name, m.ID)))
 		}
 		if len(names) == maxLeftOut {
 			return errTooMany
@@ -57,7 +57,7 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 
 func (b *Book) warnLeftOut(name string, names []string) {
 	if len(names) > 0 {
-		b.client.Progress.Notef("fleet: %s leaves out %s, whose labels or names the team has not signed; %s, and then see fleet team status", name, view.Names(names), view.PullHint)
+		b.client.Progress.Notef("fleet: %s leaves out %s, whose labels or names the team has not signed; %s, and then see fleet team status", name, phrase.Names(names), phrase.PullHint)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/storage"
@@ -91,7 +91,7 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 	if v.Files == v.Number {
 		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
 		if err := s.withSpace(ctx, r, v, upload); err != nil {
-			return operator.DepotFault(err)
+			return localstate.DepotFault(err)
 		}
 	}
 	if err := s.storeEntries(ctx, r); err != nil {

@@ -13,13 +13,13 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/depot/patch"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // A patch is only a shortcut. No failure in this file fails a command, and a machine verifies the result of each patch.
@@ -40,7 +40,7 @@ func (s *sender) planDownloads(r *history.Release, d *planner.Delivery, orders *
 	var target depot.KeptFiles
 	if v.Content.Files != nil {
 		target = *v.Content.Files
-	} else if survey, err := parcel.Measure(s.draftFiles.Paths()); err == nil {
+	} else if survey, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
 		target.SizeBytes = survey.Bytes
 	}
 	useful := []string{target.SHA256}
@@ -123,8 +123,8 @@ func (s *sender) noteNoPatch(ready *prepared, base string, cause error) {
 	if errors.Is(cause, patch.ErrTooDifferent) {
 		why = cause.Error() + "; patches need uncompressed files"
 	}
-	s.client.Progress.Notef("fleet: %s must download all of %s (%s), because %s", view.Names(names), ready.Version.Mark(),
-		view.DecimalSize(ready.Version.Content.Files.SizeBytes), why)
+	s.client.Progress.Notef("fleet: %s must download all of %s (%s), because %s", phrase.Names(names), ready.Version.Mark(),
+		phrase.DecimalSize(ready.Version.Content.Files.SizeBytes), why)
 }
 
 // patchMaker makes the patches of one revision.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // PlanRetry plans a further round of a batch of a release.
@@ -34,7 +34,7 @@ func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.R
 		return nil, err
 	}
 	if len(ready.frozen) > 0 {
-		b.client.Progress.Notef("fleet: skipping the frozen machines %s", view.Names(history.NamesOf(ready.frozen)))
+		b.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.Names(history.NamesOf(ready.frozen)))
 	}
 	plan.AddExceptions(r, d)
 	plan.apply = func(ctx context.Context) (Sent, error) { return b.sender.send(ctx, r, ready) }

@@ -5,14 +5,14 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Sync has the options of Book.Sync. With Again, Each or AcceptGap, the Book must have one release.
@@ -119,7 +119,7 @@ func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) er
 		}
 	}
 	if len(added) > 0 {
-		b.client.Progress.Notef("%s the entries of %s to %s", verb, view.Names(added), r.Name)
+		b.client.Progress.Notef("%s the entries of %s to %s", verb, phrase.Names(added), r.Name)
 	}
 	return nil
 }
@@ -168,9 +168,9 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 
 // NoteUnknownFreeze warns of a mistyped name, which would leave machines unprotected.
 func (b *Book) NoteUnknownFreeze(labels map[string]string) {
-	for _, name := range standing.FrozenReleases(labels) {
-		if name != standing.FreezeAll && !slices.ContainsFunc(b.releases, func(r *history.Release) bool { return r.Name == name }) {
-			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s takes the name of a release, or all", name, standing.FreezeLabel)
+	for _, name := range releasestate.FrozenReleases(labels) {
+		if name != releasestate.FreezeAll && !slices.ContainsFunc(b.releases, func(r *history.Release) bool { return r.Name == name }) {
+			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s takes the name of a release, or all", name, releasestate.FreezeLabel)
 		}
 	}
 }

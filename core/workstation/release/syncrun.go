@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -28,7 +28,7 @@ func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]St
 	s := &syncRun{Book: b, release: r, opts: opts}
 	s.plan.Version.Name = r.Name
 	problem := s.makePlan(ctx)
-	if slices.Contains(opts.ChangedLabels, standing.FreezeLabel) {
+	if slices.Contains(opts.ChangedLabels, releasestate.FreezeLabel) {
 		s.plan.Hints = append(s.plan.Hints, planner.RejoinSteps(r, s.needs.Concerned)...)
 	}
 	if opts.Show != nil {

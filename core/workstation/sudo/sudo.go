@@ -26,7 +26,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // confirmedFile is in the state directory, and has a list of Host.
@@ -52,7 +52,7 @@ var ErrNobody = errors.New("nobody can be asked")
 // Keeper has the passwords of one command. It is safe for concurrent use.
 type Keeper struct {
 	Person Person
-	Dirs   operator.Dirs
+	Dirs   localstate.Dirs
 	// ConfirmsAll is the answer to the question about hosts, if the command line gives it. Set it before the first use.
 	ConfirmsAll bool
 

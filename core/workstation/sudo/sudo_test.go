@@ -11,7 +11,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type fakePerson struct {
@@ -47,7 +47,7 @@ func TestWhichHostsGetPassword(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := map[string]string{"HOME": t.TempDir()}
-			dirs := operator.DirsOf(func(name string) string { return env[name] })
+			dirs := localstate.DirsOf(func(name string) string { return env[name] })
 			ctx := t.Context()
 			answerAll(ctx, &Keeper{Person: &fakePerson{agrees: true}, Dirs: dirs}, confirmed, false)
 			if c.quiet {
@@ -114,7 +114,7 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 		env := map[string]string{"HOME": t.TempDir()}
 		for n, want := range commands {
 			person := &typist{types: want.types}
-			k := &Keeper{Person: person, ConfirmsAll: true, Dirs: operator.DirsOf(func(name string) string { return env[name] })}
+			k := &Keeper{Person: person, ConfirmsAll: true, Dirs: localstate.DirsOf(func(name string) string { return env[name] })}
 			got := command{passwords: want.passwords, types: want.types}
 			for i, right := range want.passwords {
 				refusals := 0

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -26,7 +26,7 @@ const acceptedFile = "accepted.json"
 //
 // A directory keeps the team that it had, so somebody who can push cannot put
 // another team in its place.
-func Read(ctx context.Context, dirs operator.Dirs, dir, pin string) error {
+func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	known, err := dirs.TeamAt(dir)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ var errChained = errors.New("the team has a chain")
 
 // Accept verifies a directory against what this computer has already accepted of the team, and stores the result. "pin" is
 // a pin, a fingerprint, or "". A fingerprint counts only for a team that is new to this computer.
-func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
+func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
 		return nil, err
@@ -105,8 +105,8 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 		accepted = *next
 		return writeDerived(dirs, state, next)
 	}
-	chainFile := filepath.Join(state, operator.ChainPrefix+acceptedFile)
-	if !operator.Exists(chainFile) {
+	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
+	if !localstate.Exists(chainFile) {
 		err := durable.UpdateJSON(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
 		if err != errChained {
 			return &accepted, err
@@ -138,11 +138,11 @@ func unconfirmedTeam(dir, pin string) error {
 
 // writeDerived writes the state files that commands read. It writes the view last, because the view's stamp marks the
 // other files as current.
-func writeDerived(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
+func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
 	if err := writeState(state, hostkey.TeamPinsFile, teamPins(a.Live())); err != nil {
 		return err
 	}
-	if err := writeState(state, operator.TeamFile(&a.View, operator.TeamMachinesFile), a.All()); err != nil {
+	if err := writeState(state, localstate.TeamFile(&a.View, localstate.TeamMachinesFile), a.All()); err != nil {
 		return err
 	}
 	if a.View.Mode().HasChain() {
@@ -150,12 +150,12 @@ func writeDerived(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
 			return err
 		}
 	}
-	return writeState(state, operator.TeamFile(&a.View, operator.TeamViewFile), a.View)
+	return writeState(state, localstate.TeamFile(&a.View, localstate.TeamViewFile), a.View)
 }
 
-func writeChain(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
+func writeChain(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
 	if given := a.Chain.Given; given != nil {
-		if err := durable.WriteFile(filepath.Join(state, operator.TeamGivenFile), given.Update("").Format(), 0o600); err != nil {
+		if err := durable.WriteFile(filepath.Join(state, localstate.TeamGivenFile), given.Update("").Format(), 0o600); err != nil {
 			return err
 		}
 	}

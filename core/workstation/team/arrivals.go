@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -32,7 +32,7 @@ func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) 
 	if arrivals.Files != nil || a.Chain == nil {
 		return arrivals, nil
 	}
-	stored, err := os.Stat(filepath.Join(state, operator.ChainPrefix+acceptedFile))
+	stored, err := os.Stat(filepath.Join(state, localstate.ChainPrefix+acceptedFile))
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func recordArrivals(state string, was, next *teamdir.Accepted) error {
 }
 
 // StateAt returns what this computer had accepted of a team at a time. It accepts nothing new.
-func StateAt(dirs operator.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepted, error) {
+func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepted, error) {
 	if !v.Mode().HasChain() {
 		return nil, errSinceWithoutChain()
 	}
@@ -59,7 +59,7 @@ func StateAt(dirs operator.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepte
 		return nil, err
 	}
 	present := &teamdir.Accepted{}
-	if err := durable.ReadJSON(filepath.Join(state, operator.ChainPrefix+acceptedFile), present); err != nil {
+	if err := durable.ReadJSON(filepath.Join(state, localstate.ChainPrefix+acceptedFile), present); err != nil {
 		return nil, err
 	}
 	if present.Chain == nil {

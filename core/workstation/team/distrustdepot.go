@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -51,7 +51,7 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	_ = durable.ReadJSON(joinedFile, &facts.joined) // a damaged file must not stop a removal
 	if own != nil && !t.isOtherPlanes(*own) {
 		facts.own = *own
-	} else if !operator.Exists(joinedFile) { // an older fleet has joined the team
+	} else if !localstate.Exists(joinedFile) { // an older fleet has joined the team
 		facts.joined, choice.knownSince = t.earliestDepot(state)
 	}
 	choice.before = facts.current
@@ -78,7 +78,7 @@ func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Ti
 	if err != nil {
 		return none, since
 	}
-	if operator.Exists(filepath.Join(state, arrivalsFile+damagedSuffix)) { // the record may have restarted after the theft
+	if localstate.Exists(filepath.Join(state, arrivalsFile+damagedSuffix)) { // the record may have restarted after the theft
 		return none, since
 	}
 	earliest, err := StateAt(t.session.Dirs, &t.Accepted.View, arrivals.Since)
@@ -129,5 +129,5 @@ func (c depotChoice) apply(s Session) error {
 			return err
 		}
 	}
-	return s.Plane.Changes().Note(operator.DepotChange)
+	return s.Plane.Changes().Note(localstate.DepotChange)
 }

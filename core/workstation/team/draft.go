@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -26,8 +26,8 @@ import (
 type draft struct {
 	session  Session
 	pins     *hostkey.Store
-	plane    *operator.Plane
-	links    map[string]operator.Link
+	plane    *localstate.Plane
+	links    map[string]localstate.Link
 	settings teamdir.Settings
 	machines map[string]*teamdir.Machine
 	// The new names, by ID. A person has chosen those in "given", and a machine or the plane those in "claimed".
@@ -56,16 +56,16 @@ func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
 	return d, err
 }
 
-func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
+func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 	switch change.Kind {
-	case operator.ChangePlane:
+	case localstate.ChangePlane:
 		return d.setPlane(ctx)
-	case operator.ChangeDepot:
+	case localstate.ChangeDepot:
 		return d.setDepot()
-	case operator.ChangeLogins:
+	case localstate.ChangeLogins:
 		d.settings.AuthorizedKeys = change.On
 		return nil
-	case operator.ChangePin:
+	case localstate.ChangePin:
 		return d.setPin(change.Subject)
 	}
 	id := change.Subject
@@ -73,7 +73,7 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		d.machines[id] = &teamdir.Machine{ID: id}
 	}
 	m := d.machines[id]
-	if change.Kind == operator.ChangeDeleted || m.Deleted { // a plane never uses an ID again
+	if change.Kind == localstate.ChangeDeleted || m.Deleted { // a plane never uses an ID again
 		*m = teamdir.Machine{Header: m.Header, ID: id, Name: m.Name, Deleted: true}
 		return nil
 	}
@@ -83,20 +83,20 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 	}
 	link, linked := d.links[id]
 	switch change.Kind {
-	case operator.ChangeName:
+	case localstate.ChangeName:
 		d.given[id] = change.Name
 		d.confirmed[id] = true
-	case operator.ChangeAddress:
+	case localstate.ChangeAddress:
 		m.Address = cmp.Or(address.Value, m.Address)
 		d.offerName(m, link, address)
-	case operator.ChangeKey:
+	case localstate.ChangeKey:
 		m.Key, err = d.plane.Machines().Key(id)
-	case operator.ChangeJoin:
+	case localstate.ChangeJoin:
 		m.JoinAddress = change.Value
 		m.JoinKey = change.Key
-	case operator.ChangeLabel:
+	case localstate.ChangeLabel:
 		setLabel(m, change)
-	case operator.ChangeLink:
+	case localstate.ChangeLink:
 		m.Address = cmp.Or(m.Address, address.Value)
 		d.offerName(m, link, address)
 		if linked {
@@ -106,7 +106,7 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 	return err
 }
 
-func setLabel(m *teamdir.Machine, change operator.TeamChange) {
+func setLabel(m *teamdir.Machine, change localstate.TeamChange) {
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}
@@ -120,7 +120,7 @@ func setLabel(m *teamdir.Machine, change operator.TeamChange) {
 }
 
 func (d *draft) setPlane(ctx context.Context) error {
-	pin, err := operator.CurrentPin(ctx, d.plane.URL(), d.plane.RootsPEM())
+	pin, err := localstate.CurrentPin(ctx, d.plane.URL(), d.plane.RootsPEM())
 	d.settings.Plane = d.plane.URL()
 	d.settings.Pin = cmp.Or(pin, planeclient.SystemRoots)
 	return err
@@ -158,13 +158,13 @@ func keyLine(pins []hostkey.Pin) string {
 }
 
 // setLink puts a link and the pins along its route into an entry. A link that others cannot use stays personal.
-func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l operator.Link) error {
+func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Link) error {
 	s := d.session
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
 	if err != nil {
 		return err
 	}
-	route, err := operator.SSHResolver(s.Dirs.Getenv).Chain(ctx, l.Host, flags)
+	route, err := localstate.SSHResolver(s.Dirs.Getenv).Chain(ctx, l.Host, flags)
 	var shared *teamdir.Link
 	if err == nil {
 		shared, err = sharedLink(l, route, s.Dirs.Getenv("HOME"))
@@ -193,7 +193,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l operator.Link
 }
 
 // sharedLink returns a link as the person's SSH configuration resolves it, without the person's keys and files.
-func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
+func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
 	target := route.Target
 	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
 		DataDir: l.DataDir, RuntimeDir: l.Runtime, Scope: l.Scope, Manager: l.Manager}

@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestSharedLinkCarriesTransport(t *testing.T) {
-	local := operator.Link{DataDir: "/data", Runtime: "/run/data", Scope: "user", Manager: "systemd"}
+	local := localstate.Link{DataDir: "/data", Runtime: "/run/data", Scope: "user", Manager: "systemd"}
 	transport := &sshconfig.Transport{Name: "socks5", Options: map[string]string{"proxy": "gate:1080"}}
 	route := &sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "ops", Transport: transport}}
 	shared, err := sharedLink(local, route, "/home/dana")

@@ -20,9 +20,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Editor changes a team's directory as one of its members. The caller must close it.
@@ -86,7 +86,7 @@ func (t *Editor) checkDecided() error {
 	v := &t.Accepted.View
 	switch {
 	case v.Mode().HasChain() && (v.Behind || v.Chain.Withheld):
-		return operator.TeamUndecided(v)
+		return localstate.TeamUndecided(v)
 	case v.Behind:
 		return fault.New(fault.Refused, "team_list_older", "it does not have list %d, which this computer has accepted", v.List.Number).
 			WithSteps(
@@ -108,7 +108,7 @@ func (t *Editor) findMember() error {
 	if key == nil || key.Limited {
 		return fault.New(fault.Refused, "not_a_member", "your key %s is not that of a member", t.fingerprint).
 			WithSteps(
-				operator.PullStep,
+				localstate.PullStep,
 				remedy.Fix("ask a member to do this, or ask an administrator for a member's rights"),
 			)
 	}
@@ -196,7 +196,7 @@ func listFault(err error) error {
 // finishList accepts the list that the editor has written, and says what else it has changed.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
 	if replaced.Settings && !trust { // the plane of this computer's login replaces the distrusted choice
-		if err := t.session.Plane.Changes().Note(operator.TeamChange{Kind: operator.ChangePlane}); err != nil {
+		if err := t.session.Plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
 			return err
 		}
 	}
@@ -210,7 +210,7 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
 		adopted := machineLabels(replaced.Adopted)
 		if t.session.ToDo != nil {
-			adopted = view.Count(len(replaced.Adopted), "machine", "machines")
+			adopted = phrase.Count(len(replaced.Adopted), "machine", "machines")
 		}
 		t.session.Notef("you now vouch for the entries that the key had signed: %s", adopted)
 	}

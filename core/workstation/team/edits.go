@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // AddOwnKey adds a further key of the member who signs to the directory.
@@ -74,7 +74,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	switch {
 	case s.Quiet:
 	case s.ToDo != nil && isReviewed:
-		s.Notef("list %d removes %s of %s", list.Number+1, view.Count(len(keys), "key", "keys"), r.Name)
+		s.Notef("list %d removes %s of %s", list.Number+1, phrase.Count(len(keys), "key", "keys"), r.Name)
 	default:
 		s.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
 	}

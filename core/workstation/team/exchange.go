@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // mirror is a teamdir.Mirror with its connection. The caller must close it.
@@ -33,7 +33,7 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 	if err != nil {
 		return nil, err
 	}
-	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, Ledger: filepath.Join(state, operator.TeamLedgerFile), Outbox: outboxIn(state)}}
+	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
 	m.Keys = func() ([]*depot.Key, error) {
 		computer, err := s.Dirs.DepotKey()
 		if err != nil || s.Plane == nil {
@@ -61,11 +61,11 @@ func (s Session) signIn(namespace string) func(message []byte) ([]byte, error) {
 }
 
 func outboxIn(state string) teamdir.Outbox {
-	return teamdir.Outbox(filepath.Join(state, operator.TeamOutboxDir))
+	return teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 }
 
 // Unstored returns the number of files that this computer has written, and the depot does not have yet.
-func Unstored(dirs operator.Dirs, v *teamdir.View) int {
+func Unstored(dirs localstate.Dirs, v *teamdir.View) int {
 	if !v.Mode().InDepot() {
 		return 0
 	}
@@ -77,7 +77,7 @@ func Unstored(dirs operator.Dirs, v *teamdir.View) int {
 }
 
 // IsUnstoredList reports whether this computer has written a list, which waits for the depot.
-func IsUnstoredList(dirs operator.Dirs, list *teamlist.Signed) bool {
+func IsUnstoredList(dirs localstate.Dirs, list *teamlist.Signed) bool {
 	state, err := dirs.TeamState(list.Team)
 	return err == nil && outboxIn(state).HasList(list)
 }
@@ -91,7 +91,7 @@ func Exchange(ctx context.Context, s Session) error {
 	}
 	at := v.Settings.Depot.Place()
 	// A pending fleet depot use comes first, because the team's former depot may be gone.
-	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(operator.DepotChange) {
+	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(localstate.DepotChange) {
 		at = *chosen
 	}
 	err := ExchangeAt(ctx, s, at)
@@ -179,7 +179,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		return again, err
 	}
 	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
-		s.Notef("fleet: the depot lacks %s in %s; their signer stores them with: fleet team save --all", view.Count(strays, "file", "files"), v.Dir)
+		s.Notef("fleet: the depot lacks %s in %s; their signer stores them with: fleet team save --all", phrase.Count(strays, "file", "files"), v.Dir)
 	}
 	m.tendKeyBackup(ctx, s)
 	return false, m.Settle(ctx, &editor.Accepted.View)
@@ -188,7 +188,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 // hasOnlyCheckout reports whether this computer cannot decrypt the depot's copy and must use its checkout, like a job
 // without an invitation.
 func (m *mirror) hasOnlyCheckout(s Session) bool {
-	if m.Invitation != nil || operator.Exists(m.Ledger) || m.Outbox.Len() > 0 {
+	if m.Invitation != nil || localstate.Exists(m.Ledger) || m.Outbox.Len() > 0 {
 		return false
 	}
 	computer, err := s.Dirs.DepotKey()
@@ -228,7 +228,7 @@ func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
 	if len(adopted) == 0 {
 		return err
 	}
-	editor.session.Notef("fleet: you also vouch for what a removed key has stored before the depot got its removal: %s", view.Names(adopted))
+	editor.session.Notef("fleet: you also vouch for what a removed key has stored before the depot got its removal: %s", phrase.Names(adopted))
 	return editor.finishWrite(ctx, err)
 }
 
@@ -324,7 +324,7 @@ func exchangeFault(err error) error {
 	case errors.Is(err, teamdir.ErrOtherList):
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator fetches and joins it with", "team", "merge"))
 	}
-	return operator.DepotFault(err)
+	return localstate.DepotFault(err)
 }
 
 // carrierFor returns the carrier for a team with this depot, which can be nil. An unreachable built-in depot still becomes

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // FormerKey is a removed key that a machine, the plane or the depot may still accept.
@@ -155,13 +155,13 @@ type census struct {
 	extra    []string // the IDs that only the plane has
 }
 
-func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Client) (census, error) {
+func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Client) (census, error) {
 	found := census{names: map[string]string{}}
 	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		if _, repeated := found.names[m.ID]; repeated {
 			return nil
 		}
-		name := strings.Clone(view.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
+		name := strings.Clone(phrase.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
 		found.names[strings.Clone(m.ID)] = name
 		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, wire.FeatureTeamChain) {
 			found.older = append(found.older, name)

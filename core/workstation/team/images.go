@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -26,7 +26,7 @@ type Image struct {
 }
 
 // RequireImages returns an error unless the plane has a team that can record images.
-func RequireImages(p *operator.Plane) error { return p.Team().Mode().RequireChain("a disk image") }
+func RequireImages(p *localstate.Plane) error { return p.Team().Mode().RequireChain("a disk image") }
 
 // Images returns the team's images, the oldest first.
 func Images(ctx context.Context, s Session) ([]Image, error) {
@@ -69,7 +69,7 @@ func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
 }
 
 // HasImages reports whether the plane has a team that has ever recorded an image.
-func HasImages(p *operator.Plane) bool {
+func HasImages(p *localstate.Plane) bool {
 	if !p.Team().Mode().HasChain() {
 		return false
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -93,7 +93,7 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 		return err
 	}
 	defer m.Close()
-	if m.Invitation, err = operator.KeyOfInvitation(invited); err != nil {
+	if m.Invitation, err = localstate.KeyOfInvitation(invited); err != nil {
 		return err
 	}
 	m.Pass.Token = secret.Text{}         // an earlier pass can be that of another key
@@ -132,7 +132,7 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 
 // replaceInvitation adds this computer to the directory, and marks the invitation as used.
 func replaceInvitation(ctx context.Context, s Session, invited invitation.Invitation) error {
-	key, err := operator.KeyOfInvitation(invited)
+	key, err := localstate.KeyOfInvitation(invited)
 	if err != nil {
 		return err
 	}

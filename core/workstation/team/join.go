@@ -7,12 +7,12 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // CheckOneTeam refuses a directory or a plane that this computer knows with a team other than "id". p can be nil.
-func CheckOneTeam(computer operator.Dirs, p *operator.Plane, dir, id string) error {
+func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string) error {
 	dirs := []string{dir}
 	if p != nil {
 		choice, err := p.Membership().Choice()
@@ -36,7 +36,7 @@ func CheckOneTeam(computer operator.Dirs, p *operator.Plane, dir, id string) err
 }
 
 // EarlierChoice returns what the person decided about a team at any URL of its plane.
-func EarlierChoice(dirs operator.Dirs, v *teamdir.View) (choice operator.TeamChoice) {
+func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamChoice) {
 	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // the person can decide again
 	for _, p := range planes {
 		if other, err := p.Membership().Choice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {

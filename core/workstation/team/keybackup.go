@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -30,7 +30,7 @@ const (
 	declinedMark = "declined"
 )
 
-func keepDeclined(dirs operator.Dirs, team string, declined bool) error {
+func keepDeclined(dirs localstate.Dirs, team string, declined bool) error {
 	state, err := dirs.TeamState(team)
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 	backup := teamdir.VerifyKeyBackup(m.Envelope(), v.List.Team, s.Plane.Login().Key())
 	facts := backupFacts{
 		isEligible:      CheckKeyBackup(v, s.Plane.Login().Key()) == nil,
-		declinedHere:    operator.Exists(filepath.Join(filepath.Dir(m.Ledger), declinedFile)),
+		declinedHere:    localstate.Exists(filepath.Join(filepath.Dir(m.Ledger), declinedFile)),
 		declinedAtDepot: string(m.Envelope()) == declinedMark,
 		exists:          backup != nil,
 		isCurrent:       backup != nil && backup.Key == v.Chain.Key,
@@ -59,7 +59,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 	seen := filepath.Join(filepath.Dir(m.Ledger), declineSeenFile)
 	if facts.exists {
 		os.Remove(seen)
-	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedHere && !operator.Exists(seen) {
+	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedHere && !localstate.Exists(seen) {
 		s.Notef("fleet: another computer has turned your key backup off; to turn it on: fleet team backup")
 		durable.WriteFile(seen, nil, 0o600) // otherwise the next command says it again
 	}
@@ -185,7 +185,7 @@ func DeclineKeyBackup(ctx context.Context, s Session) error {
 func passOnDecline(ctx context.Context, s Session, invited string) error {
 	v := s.Plane.Team()
 	state, err := s.Dirs.TeamState(v.List.Team)
-	if err != nil || invited != v.SignerName(s.Plane.Login().Key()) || !operator.Exists(filepath.Join(state, declinedFile)) {
+	if err != nil || invited != v.SignerName(s.Plane.Login().Key()) || !localstate.Exists(filepath.Join(state, declinedFile)) {
 		return err
 	}
 	return DeclineKeyBackup(ctx, s)

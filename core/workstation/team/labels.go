@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // LabelDispute is a machine whose labels at the plane differ from those in its entry.
@@ -22,7 +22,7 @@ type LabelDispute struct {
 }
 
 // NewLabelDispute copies the labels of an entry, and those of the plane that are valid.
-func NewLabelDispute(entry operator.TeamEntry, atPlane map[string]string) LabelDispute {
+func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) LabelDispute {
 	d := LabelDispute{Machine: entry.ID, Name: cmp.Or(entry.Name, entry.ID), Plane: map[string]string{}, Entry: map[string]string{}}
 	maps.Copy(d.Entry, entry.GivenLabels())
 	for key, value := range atPlane {
@@ -34,7 +34,7 @@ func NewLabelDispute(entry operator.TeamEntry, atPlane map[string]string) LabelD
 }
 
 // LabelDisputes compares all machines.
-func LabelDisputes(ctx context.Context, p *operator.Plane, client *planeclient.Client) ([]LabelDispute, error) {
+func LabelDisputes(ctx context.Context, p *localstate.Plane, client *planeclient.Client) ([]LabelDispute, error) {
 	found, err := takeCensus(ctx, p, client)
 	return found.disputes, err
 }

@@ -3,13 +3,13 @@ package team
 import (
 	"slices"
 
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // UnconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed
 // their ProxyCommand or transport.
-func UnconfirmedLinks(dirs operator.Dirs, p *operator.Plane) ([]teamdir.Machine, error) {
+func UnconfirmedLinks(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Machine, error) {
 	choice, err := p.Membership().Choice()
 	if err != nil {
 		return nil, err
@@ -25,9 +25,9 @@ func UnconfirmedLinks(dirs operator.Dirs, p *operator.Plane) ([]teamdir.Machine,
 	}), err
 }
 
-func linksByID(p *operator.Plane) (map[string]operator.Link, error) {
+func linksByID(p *localstate.Plane) (map[string]localstate.Link, error) {
 	links, err := p.Links().All()
-	byID := make(map[string]operator.Link, len(links))
+	byID := make(map[string]localstate.Link, len(links))
 	for _, l := range links {
 		byID[l.Machine] = l
 	}

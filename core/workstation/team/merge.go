@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // MutualRemovalAdvice says what to do before a merge, if two administrators have removed each other.
@@ -31,7 +31,7 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 		return false, nil
 	}
 	if v.Behind {
-		return false, operator.TeamUndecided(v)
+		return false, localstate.TeamUndecided(v)
 	}
 	if err := editor.findMember(); err != nil {
 		return false, err

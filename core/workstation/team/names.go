@@ -11,14 +11,14 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // A name selects releases and secrets, so no two entries get the same one, and a name that no person has chosen is marked (R48).
 
 // offerName proposes a name for an entry that has none. The name of a link comes from the plane.
-func (d *draft) offerName(m *teamdir.Machine, link operator.Link, address operator.Address) {
+func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, address localstate.Address) {
 	v := d.plane.Team()
 	switch {
 	case m.Name != "": // the entry keeps its name
@@ -62,7 +62,7 @@ func (d *draft) settleNames() {
 		isNamed := d.takeName(m, d.given[id], holders)
 		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.OwnName
 		if isNamed && hadOwnName && d.confirmed[id] {
-			setLabel(m, operator.TeamChange{Name: naming.UnconfirmedLabel})
+			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel})
 		}
 	}
 	var unconfirmed []string
@@ -70,7 +70,7 @@ func (d *draft) settleNames() {
 		m := d.machines[id]
 		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel] // keep that label, or confirming the name would confirm the machine too
 		if !isUnconfirmed && d.takeName(m, d.claimed[id], holders) {
-			setLabel(m, operator.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
+			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
 			unconfirmed = append(unconfirmed, m.Name)
 		}
 	}

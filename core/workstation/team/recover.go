@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -40,7 +40,7 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 	teams := []string{id}
 	if id == "" {
 		if teams, err = client.OwnTeams(ctx, sign); err != nil {
-			return nil, operator.DepotFault(fmt.Errorf("cannot find the team of the key %s: %w", own, err))
+			return nil, localstate.DepotFault(fmt.Errorf("cannot find the team of the key %s: %w", own, err))
 		}
 	}
 	r := &Recovery{at: at}
@@ -52,7 +52,7 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 		client.Pass = &depot.Pass{Team: team, Sign: sign, Keep: func(secret.Text) error { return nil }}
 		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelope())
 		if err != nil {
-			return nil, operator.DepotFault(err)
+			return nil, localstate.DepotFault(err)
 		}
 		if backup := teamdir.VerifyKeyBackup(page.Envelope, team, own); backup != nil {
 			r.backup = backup

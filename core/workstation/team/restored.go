@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Leftovers lists what a person must check after a restore, because the team's directory does not decide it.
@@ -177,7 +177,7 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	if err := grant.apply(ctx, u, u.client); err != nil {
 		return err
 	}
-	u.Notef("%s logs in as %s, with %s of the list", member.Name, grant.Request.Role, view.Count(len(grant.Request.Keys), "key", "keys"))
+	u.Notef("%s logs in as %s, with %s of the list", member.Name, grant.Request.Role, phrase.Count(len(grant.Request.Keys), "key", "keys"))
 	return u.addedKeys(ctx, member, grant.Person)
 }
 
@@ -235,7 +235,7 @@ func (u *catchUp) machines(ctx context.Context) error {
 }
 
 func (u *catchUp) machine(ctx context.Context, entry teamdir.Machine, row wire.Machine) error {
-	was := view.MachineName(row.Name, row.ID)
+	was := phrase.MachineName(row.Name, row.ID)
 	if entry.Deleted {
 		if _, err := u.client.Delete(ctx, entry.ID); err != nil {
 			return err

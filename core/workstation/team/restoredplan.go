@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -79,7 +79,7 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 
 // planLabels returns the change that gives the plane an entry's labels. A label that no member has decided about stays.
 func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
-	change := labelChanges(atPlane, operator.TeamEntry{Labels: entry.Labels}.GivenLabels())
+	change := labelChanges(atPlane, localstate.TeamEntry{Labels: entry.Labels}.GivenLabels())
 	change.Remove = slices.DeleteFunc(change.Remove, func(key string) bool { return !isDecided(entry.ID, key) })
 	slices.Sort(change.Remove)
 	return change

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Witnesses is what the machines of a restored plane say about this computer's list.
@@ -58,7 +58,7 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 	w.Compared = map[string]string{}
 	silent := map[string]float64{}
 	for _, entry := range entries {
-		name := view.MachineName(entry.Name, entry.ID)
+		name := phrase.MachineName(entry.Name, entry.ID)
 		report := reports[entry.ID]
 		if report.AgeS != nil {
 			silent[name] = *report.AgeS

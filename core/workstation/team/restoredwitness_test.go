@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -43,7 +43,7 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 	defer server.Close()
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	state := t.TempDir()
-	dirs := operator.DirsOf(func(name string) string { return map[string]string{"HOME": state}[name] })
+	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": state}[name] })
 	plane, err := dirs.SaveLogin(t.Context(), server.URL, roots, "key", wire.LoginAnswer{Person: "dana", Token: "token"})
 	check(err)
 	stored, err := filepath.Glob(state + "/.local/state/fleet/planes/*/plane.json")

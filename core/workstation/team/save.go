@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Restore writes the files again that somebody has removed, reverted or replaced.
@@ -24,7 +24,7 @@ func Restore(ctx context.Context, s Session) error {
 	defer editor.Close()
 	restored, err := editor.Restore()
 	if restored > 0 && !s.Quiet {
-		s.Notef("restored %s in %s%s", view.Count(restored, "file", "files"), s.Plane.Team().Dir, WithGit(s.Plane.Team(), "; commit that for your team"))
+		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir, WithGit(s.Plane.Team(), "; commit that for your team"))
 	}
 	return editor.finishWrite(ctx, err)
 }
@@ -52,10 +52,10 @@ func ShareKey(ctx context.Context, s Session, again bool) error {
 }
 
 // NoteEverything notes what this computer knows and the team does not.
-func NoteEverything(p *operator.Plane) error {
-	var changes []operator.TeamChange
+func NoteEverything(p *localstate.Plane) error {
+	var changes []localstate.TeamChange
 	if p.Team().Settings == nil {
-		changes = append(changes, operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange)
+		changes = append(changes, localstate.TeamChange{Kind: localstate.ChangePlane}, localstate.DepotChange)
 	}
 	unshared, err := p.Changes().Unshared()
 	if err != nil {
@@ -90,7 +90,7 @@ func Save(ctx context.Context, s Session) error {
 		return err
 	}
 	if written > 0 {
-		s.noteToCommit("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), s.Plane.Team().Dir)
+		s.noteToCommit("changed %s in %s; commit that for your team", phrase.Count(written, "entry", "entries"), s.Plane.Team().Dir)
 	}
 	editor.Close()
 	if err := s.Plane.Changes().Drop(changes...); err != nil {

@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -27,14 +27,14 @@ type Session struct {
 	Quiet bool // only warnings are printed
 	// ToDo, if set, gets the notes on what a new list leaves for the person to do. Notes about many machines are then short.
 	ToDo  Printer
-	Dirs  operator.Dirs
-	Plane *operator.Plane
+	Dirs  localstate.Dirs
+	Plane *localstate.Plane
 	Key   SigningKey
 	// DepotClient returns the command's client for a built-in depot.
 	DepotClient func(depot.Location) *depot.Client
 	// Follow makes Plane use a view that has just been accepted. Choose also changes the person's decisions.
 	Follow func(*teamdir.View) error
-	Choose func(v *teamdir.View, change func(*operator.TeamChoice)) error
+	Choose func(v *teamdir.View, change func(*localstate.TeamChoice)) error
 	// BeforeEdit returns an error if this computer must sign nothing for the team. It can be nil.
 	BeforeEdit func(context.Context) error
 	// LastRead caches the directory for the editors of one command. It can be nil.

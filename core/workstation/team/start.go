@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -56,7 +56,7 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 			return err
 		}
 	}
-	if err := s.Choose(v, func(choice *operator.TeamChoice) { choice.Dir = dir }); err != nil {
+	if err := s.Choose(v, func(choice *localstate.TeamChoice) { choice.Dir = dir }); err != nil {
 		return err
 	}
 	if v.Settings == nil && v.WantsDepot() {
@@ -123,7 +123,7 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 }
 
 // IsOfOtherPlane reports whether this computer uses a directory for the team of another plane than p.
-func IsOfOtherPlane(dirs operator.Dirs, p *operator.Plane, dir string) bool {
+func IsOfOtherPlane(dirs localstate.Dirs, p *localstate.Plane, dir string) bool {
 	own, ownErr := p.Membership().Choice()
 	users, usersErr := dirs.PlanesOfTeam(dir, nil)
 	return ownErr == nil && usersErr == nil && own.Dir != dir && len(users) > 0

@@ -20,7 +20,7 @@ func (l *Link) Choices() string {
 	return strings.Join(choices, "\nand ")
 }
 
-// hasUsualDirs reports whether the directories are those of place.Resolve for an account with the usual home.
+// hasUsualDirs reports whether the directories are those of agentpath.Resolve for an account with the usual home.
 func (l *Link) hasUsualDirs() bool {
 	account := regexp.QuoteMeta(l.Account)
 	home := `(/home|/Users)/` + account

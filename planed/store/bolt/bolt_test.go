@@ -14,8 +14,8 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"
@@ -140,7 +140,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 		if _, err := s.Edit(t.Context(), a.Row.ID, store.Change{By: storetest.Owner, At: time.Now(), Delete: true}); err != nil {
 			t.Fatal(err)
 		}
-		present := func() identity.Standing {
+		present := func() machinecred.Standing {
 			out, err := s.Check(t.Context(), store.Check{Machine: a.Row.ID, Check: machine.Check{Presented: machine.Bearer(sec.Digest()), At: time.Now()}})
 			if err != nil {
 				t.Fatal(err)
@@ -148,7 +148,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			return out.Standing
 		}
 		time.Sleep(23 * time.Hour)
-		if st := present(); st != identity.Revoked {
+		if st := present(); st != machinecred.Revoked {
 			t.Fatal(st)
 		}
 		time.Sleep(23 * time.Hour)
@@ -159,7 +159,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 		if st := s.Stats(); st.Tombstones != 0 {
 			t.Fatal(st)
 		}
-		if st := present(); st != identity.Unknown {
+		if st := present(); st != machinecred.Unknown {
 			t.Fatal(st)
 		}
 	})
@@ -207,7 +207,7 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 		c := store.Check{Machine: a.Row.ID, Check: machine.Check{Presented: machine.Bearer(sec.Digest()), Digest: [16]byte{1}, At: time.Now()}}
 		c.Mark.Instance, c.Mark.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
-		if out, err := s.Check(t.Context(), c); err != nil || out.Standing != identity.Current {
+		if out, err := s.Check(t.Context(), c); err != nil || out.Standing != machinecred.Current {
 			t.Fatal(out, err)
 		}
 	}
@@ -243,7 +243,7 @@ func TestPlainCheckAllocatesNothing(t *testing.T) {
 		seq++
 		c, err := s.Check(t.Context(), store.Check{Machine: did.Row.ID, Body: decode,
 			Check: machine.Check{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
-		if err != nil || c.Standing != identity.Current {
+		if err != nil || c.Standing != machinecred.Current {
 			t.Fatal(c.Standing, err)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/bbolt"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 )
@@ -30,7 +30,7 @@ func (s *Store) checkInMemory(c *store.Check) (store.Checked, bool, error) {
 	sh, h := s.hot(c.Machine)
 	defer sh.mu.Unlock()
 	if h == nil {
-		return store.Checked{Standing: c.Presented.Judge(&identity.Nobody)}, true, nil
+		return store.Checked{Standing: c.Presented.Judge(&machinecred.Nobody)}, true, nil
 	}
 	out, trace, done, err := h.Check(c)
 	s.note(h.index, trace, c.At)
@@ -54,11 +54,11 @@ func (s *Store) note(index uint32, trace ledger.Trace, at time.Time) {
 func (s *Store) Known(id string, by machine.Proof) bool {
 	sh, h := s.hot(id)
 	defer sh.mu.Unlock()
-	row := &identity.Nobody
+	row := &machinecred.Nobody
 	if h != nil {
 		row = &h.Credential
 	}
-	return by.Judge(row) != identity.Unknown
+	return by.Judge(row) != machinecred.Unknown
 }
 
 // recall fills in the fields of r that are kept in memory instead of in the stored record.

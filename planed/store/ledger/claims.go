@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/history"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
@@ -44,7 +44,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 	})
 }
 
-func accepted(s identity.Standing) bool { return s == identity.Current || s == identity.Next }
+func accepted(s machinecred.Standing) bool { return s == machinecred.Current || s == machinecred.Next }
 
 // emptyClaim answers a claim that gets nothing and changes nothing: it returns when the machine should ask again. For
 // any other claim, it returns 0.
@@ -338,7 +338,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			}
 		}
 		if out.Changed && o.Ended() && (report.Facts != nil || report.Releases != nil) {
-			if err := t.hearResult(req.Machine, report, req.At); err != nil {
+			if err := t.recordResult(req.Machine, report, req.At); err != nil {
 				return out, err
 			}
 		}
@@ -376,16 +376,16 @@ func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
 	}
 }
 
-// hearResult stores the facts and the releases that came with a result.
-func (t *tx) hearResult(machine string, report *wire.OrderReport, now time.Time) error {
+// recordResult stores the facts and the releases that came with a result.
+func (t *tx) recordResult(machine string, report *wire.OrderReport, now time.Time) error {
 	r, err := t.Machine(machine)
 	if err != nil {
 		return err
 	}
 	before := history.ReportOf(r)
 	versions := r.Told.Releases
-	newFacts := r.HearFacts(report.Facts)
-	if r.HearReleases(report.Releases) || newFacts {
+	newFacts := r.RecordFacts(report.Facts)
+	if r.RecordReleases(report.Releases) || newFacts {
 		t.PutMachine(r)
 		t.recordReport(r, before, now)
 		t.indexHealth(r.ID, versions, r.Told.Releases)
@@ -398,7 +398,7 @@ func (t *tx) hearResult(machine string, report *wire.OrderReport, now time.Time)
 func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r *machine.Row, req store.MachineRequest) (changed bool, err error) {
 	now := req.At
 	changed, events := o.Report(report, now)
-	if o.HearDownload(report) && !changed {
+	if o.RecordDownload(report) && !changed {
 		return false, s.putOrder(t, o)
 	}
 	if !changed {

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/enroll"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -131,7 +131,7 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 		if err != nil {
 			return o, err
 		}
-		if did.Outcome == identity.Living {
+		if did.Outcome == machinecred.Living {
 			o.refusal = &store.LivingError{Machine: did.Row.ID}
 			return o, nil // nothing was written, so there is nothing to roll back
 		}
@@ -185,7 +185,7 @@ func admittedAs(t Reader, installation, credential secret.Digest) (store.Polled,
 	if err != nil {
 		return store.Polled{}, err
 	}
-	if r.Credential.Judge(credential) != identity.Current {
+	if r.Credential.Judge(credential) != machinecred.Current {
 		return store.Polled{Taken: true}, nil
 	}
 	return store.Polled{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil

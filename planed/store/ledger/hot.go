@@ -4,15 +4,15 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
 // Hot holds the parts of a row that a plain check needs. It takes about 300 bytes and contains no pointers, so
 // that a hundred thousand of them cost the garbage collector nothing. The zero value accepts no credential.
 type Hot struct {
-	Credential identity.Row
+	Credential machinecred.Row
 	body       [16]byte
 	instance   [32]byte // instance ID of the agentd run, padded with zeros
 	logs       int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
@@ -92,13 +92,13 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 	out = store.Checked{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
 		Orders: h.Orders.Announce && !h.two, Interval: h.interval}
 	trace = h.refused(out.Standing, c.At)
-	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == identity.Behind)
+	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == machinecred.Behind)
 	if !accepted(out.Standing) {
 		return out, trace, true, nil
 	}
 	lines := h.lines
 	c.Two = lines.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
-	plain := out.Standing == identity.Current && h.Credential.Proven && !c.Two &&
+	plain := out.Standing == machinecred.Current && h.Credential.Proven && !c.Two &&
 		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
 	if c.Short && !plain {
 		// Leave h.lines as it is. Otherwise, the full check would look like a repetition and reveal no clone.
@@ -119,20 +119,20 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 }
 
 // refused records when a machine presented an old secret, or a secret instead of the required certificate.
-func (h *Hot) refused(standing identity.Standing, at time.Time) Trace {
+func (h *Hot) refused(standing machinecred.Standing, at time.Time) Trace {
 	switch standing {
-	case identity.Behind:
+	case machinecred.Behind:
 		h.behind = milli(at)
-	case identity.Barred:
+	case machinecred.Barred:
 		h.barred = milli(at)
 	}
 	// Record a deleted machine's check too, so that its tombstone does not expire while it still sends checks.
-	return Trace{Heard: standing == identity.Revoked}
+	return Trace{Heard: standing == machinecred.Revoked}
 }
 
 // pay charges an authenticated request to the machine's rate limit.
-func (h *Hot) pay(p machine.Price, standing identity.Standing, gap time.Duration, at time.Time) error {
-	if standing == identity.Next {
+func (h *Hot) pay(p machine.Price, standing machinecred.Standing, gap time.Duration, at time.Time) error {
+	if standing == machinecred.Next {
 		p += machine.PriceCredential
 	}
 	return limit(h.meter.Take(p, gap, at))

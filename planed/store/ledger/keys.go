@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 type keyRecord struct {
@@ -80,7 +80,7 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 	if err := t.recordOrigin(c); err != nil {
 		return err
 	}
-	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(vouch.Youth).UTC()}
+	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(rightschange.Youth).UTC()}
 	t.Put(Keys, []byte(c.AddKey.Fingerprint), mustJSON(rec))
 	t.Delete(RemovedKeys, []byte(c.AddKey.Fingerprint))
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_add", map[string]string{"key": c.AddKey.Fingerprint}))

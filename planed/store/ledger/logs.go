@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -25,7 +25,7 @@ func (r logRecord) expired(now time.Time) bool { return now.Sub(r.UploadedAt).Ab
 // UploadLog implements store.Logs.
 func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploaded, error) {
 	var open bool // whether a log was requested and this upload is the response
-	standing, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ identity.Standing) error {
+	standing, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ machinecred.Standing) error {
 		open = h.logs != 0 && h.logs == milli(u.Request)
 		return limit(h.uploads.Take(machine.PriceUpload, u.Gap, u.At))
 	})

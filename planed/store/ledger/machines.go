@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/history"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
@@ -33,7 +33,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		check.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
 		versions := r.Told.Releases
-		heard := r.Hear(check, body)
+		heard := r.RecordCheck(check, body)
 		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
 		if !accepted(heard.Standing) {
@@ -64,8 +64,8 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 
 // screen verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
 // busy. If the credential is accepted, screen calls charge and returns its error.
-func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*identity.Row) identity.Standing,
-	charge func(*Hot, identity.Standing) error) (standing identity.Standing, err error) {
+func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Standing,
+	charge func(*Hot, machinecred.Standing) error) (standing machinecred.Standing, err error) {
 	var refusal error
 	err = s.backend.Visit(ctx, id, at, func(h *Hot) Trace {
 		if standing, refusal = judge(&h.Credential), nil; accepted(standing) {
@@ -78,7 +78,7 @@ func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func
 
 // Rotate stages the next credential of a machine.
 func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotated, error) {
-	standing, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, standing identity.Standing) error {
+	standing, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, standing machinecred.Standing) error {
 		price := machine.PriceCredential
 		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
 			price = machine.PriceRead
@@ -114,13 +114,13 @@ func (t *tx) join(r *machine.Row, rot store.Rotation) (machine.Rotated, []audit.
 
 // Certify decides whether the machine gets a certificate, and records the key to certify.
 func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Certified, error) {
-	var trial identity.Row
-	judge := func(r *identity.Row) identity.Standing {
+	var trial machinecred.Row
+	judge := func(r *machinecred.Row) machinecred.Standing {
 		trial = *r
 		standing, _, _ := trial.Certify(c.Bearer, c.Presented, c.Key)
 		return standing
 	}
-	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing identity.Standing) error {
+	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing machinecred.Standing) error {
 		price := machine.PriceWrite
 		if trial.Keys != h.Credential.Keys { // the request certifies a new key
 			price = machine.PriceCredential
@@ -136,7 +136,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 }
 
 // advance loads a machine's row, calls decide to update its credential, and writes the result. If the row does
-// not exist, advance compares the proof with identity.Nobody, so that the response time does not reveal whether
+// not exist, advance compares the proof with machinecred.Nobody, so that the response time does not reveal whether
 // the machine exists.
 func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	decide func(*tx, *machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
@@ -147,7 +147,7 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)
 		if errors.Is(err, store.ErrNotFound) {
-			o.did.Standing = by.Judge(&identity.Nobody)
+			o.did.Standing = by.Judge(&machinecred.Nobody)
 			return o, nil
 		}
 		if err != nil {
@@ -194,7 +194,7 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 			return out, err
 		}
 		out = store.Admitted{Row: r, Outcome: outcome}
-		if outcome != identity.Replaced {
+		if outcome != machinecred.Replaced {
 			return out, nil
 		}
 		t.PutMachine(r)
@@ -204,7 +204,7 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 	if err := t.addAdmissionToken(r.ID, a); err != nil {
 		return out, err
 	}
-	out = store.Admitted{Row: r, Outcome: identity.Made}
+	out = store.Admitted{Row: r, Outcome: machinecred.Made}
 	t.AddMachine(r)
 	return out, t.Append(events...)
 }

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
@@ -139,13 +139,13 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 }
 
 // Material verifies the credential of a machine that fetches material.
-func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error) {
+func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (machinecred.Standing, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
 	if standing, done, err := s.authenticate(ctx, id, presented, now, gap); done || err != nil {
 		return standing, err
 	}
-	return doMachine(ctx, s, func(t *tx) (identity.Standing, error) {
+	return doMachine(ctx, s, func(t *tx) (machinecred.Standing, error) {
 		_, standing, err := s.use(t, id, presented, now)
 		return standing, err
 	})
@@ -153,13 +153,13 @@ func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proo
 
 // use verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
 // machine does not exist, the returned row is nil.
-func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, identity.Standing, error) {
+func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, machinecred.Standing, error) {
 	r, err := t.Machine(id)
 	if errors.Is(err, store.ErrNotFound) {
-		return nil, presented.Judge(&identity.Nobody), nil
+		return nil, presented.Judge(&machinecred.Nobody), nil
 	}
 	if err != nil {
-		return nil, identity.Unknown, err
+		return nil, machinecred.Unknown, err
 	}
 	standing, events, changed := r.Use(presented, now)
 	if !changed {
@@ -171,9 +171,9 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 
 // authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
-func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (standing identity.Standing, done bool, err error) {
-	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing identity.Standing) error {
-		done = standing == identity.Current && h.Credential.Proven
+func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (standing machinecred.Standing, done bool, err error) {
+	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing machinecred.Standing) error {
+		done = standing == machinecred.Current && h.Credential.Proven
 		return h.pay(machine.PriceRead, standing, gap, now)
 	})
 	return standing, done || !accepted(standing), err

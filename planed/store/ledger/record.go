@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/quickjson"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 )
 
 // hexDigest is a digest that is stored as hexadecimal text.
@@ -57,7 +57,7 @@ type credential struct {
 	StagedAt   time.Time   `json:"staged_at,omitzero"`
 
 	Mtls        bool      `json:"mtls,omitempty"`
-	Toward      uint8     `json:"toward,omitempty"` // identity.Kind
+	Toward      uint8     `json:"toward,omitempty"` // machinecred.Kind
 	Key         hexDigest `json:"key,omitzero"`
 	NextKey     hexDigest `json:"next_key,omitzero"`
 	PastKey     hexDigest `json:"past_key,omitzero"`
@@ -101,10 +101,10 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	r := &machine.Row{
 		ID: id, Owner: rec.Owner, Name: rec.Name, NamedBy: machine.NamedBy(rec.NamedBy), Labels: rec.Labels,
 		AdmittedAt: rec.AdmittedAt, Advance: rec.Advance, Installation: secret.Digest(rec.Installation),
-		Credential: identity.Row{
+		Credential: machinecred.Row{
 			Generation: rec.Credential.Generation, Current: secret.Digest(rec.Credential.Current),
 			Next: secret.Digest(rec.Credential.Next), Proven: rec.Credential.Proven,
-			Keys: identity.Keys{Mtls: rec.Credential.Mtls, Toward: identity.Kind(rec.Credential.Toward), Key: secret.Digest(rec.Credential.Key),
+			Keys: machinecred.Keys{Mtls: rec.Credential.Mtls, Toward: machinecred.Kind(rec.Credential.Toward), Key: secret.Digest(rec.Credential.Key),
 				Next: secret.Digest(rec.Credential.NextKey), Past: secret.Digest(rec.Credential.PastKey)},
 		},
 		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo,
@@ -118,7 +118,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		r.StagedAt = r.IssuedAt
 	}
 	for i, d := range rec.Credential.Superseded {
-		if i < identity.Kept {
+		if i < machinecred.Kept {
 			r.Credential.Superseded[i] = secret.Digest(d)
 		}
 	}

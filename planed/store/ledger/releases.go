@@ -74,7 +74,7 @@ func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 			return err
 		}
 	}
-	r.Hear(b, *about)
+	r.RecordBatch(b, *about)
 	return t.Put(Releases, []byte(about.Release.Name), mustJSON(r))
 }
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 )
@@ -21,7 +21,7 @@ func healthPrefix(mark wire.ReleaseMark, fails bool) []byte {
 
 func healthKeys(machine string, releases []wire.MachineRelease) (keys [][]byte) {
 	for _, has := range releases {
-		keys = append(keys, append(healthPrefix(has.ReleaseMark, standing.FailsCheck(has)), machine...))
+		keys = append(keys, append(healthPrefix(has.ReleaseMark, releasestate.FailsCheck(has)), machine...))
 	}
 	return keys
 }
@@ -62,7 +62,7 @@ func (b *book) failsEverywhere(mark wire.ReleaseMark) (bool, error) {
 // hasWitness reports whether a machine in service has a version with this result of its check.
 func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 	agrees := func(has wire.MachineRelease) bool {
-		return has.ReleaseMark == mark && standing.FailsCheck(has) == fails
+		return has.ReleaseMark == mark && releasestate.FailsCheck(has) == fails
 	}
 	// The first machine nearly always decides, so do not list thousands.
 	for limit := 1; ; limit *= 16 {

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // live returns an error if the session or token has ended since the request was authenticated. As a result, a session
@@ -45,10 +45,10 @@ func (t *tx) live(d secret.Digest) error {
 	return nil
 }
 
-// vouched returns an error from package vouch unless the caller's SSH key may authorize (vouch for) a change. It
+// vouched returns an error from package rightschange unless the caller's SSH key may authorize (vouch for) a change. It
 // checks the key that signed the request or, for an unsigned request, the key that opened the session. Commands
 // run on the plane's host have no session and need no key.
-func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error {
+func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time) error {
 	if session.IsZero() {
 		return nil
 	}
@@ -57,18 +57,18 @@ func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error 
 		return err
 	}
 	if !ok || r.Kind != "" {
-		return vouch.ErrUnsigned // tokens and browser sessions cannot make such changes
+		return rightschange.ErrUnsigned // tokens and browser sessions cannot make such changes
 	}
-	s := vouch.Signature{Key: r.Key, At: r.CreatedAt, Touched: r.Touched}
+	s := rightschange.Signature{Key: r.Key, At: r.CreatedAt, Touched: r.Touched}
 	if p.Key != "" {
-		s = vouch.Signature{Key: p.Key, At: now, Touched: p.Touched}
+		s = rightschange.Signature{Key: p.Key, At: now, Touched: p.Touched}
 	}
 	k, ok, err := get[keyRecord](t.Tx, Keys, s.Key)
 	if err != nil {
 		return err
 	}
 	if !ok || k.Person != r.Person {
-		return vouch.ErrUnsigned
+		return rightschange.ErrUnsigned
 	}
 	s.From = k.VouchesAt
 	return s.Check(p.NeedsTouch, now)
@@ -76,7 +76,7 @@ func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error 
 
 // appendSigned appends the events of a change that a key vouched for. If the request was signed, each event
 // records the signing key.
-func (t *tx) appendSigned(p vouch.Proof, events ...audit.Event) error {
+func (t *tx) appendSigned(p rightschange.Proof, events ...audit.Event) error {
 	for i := range events {
 		if p.Key != "" {
 			detail := maps.Clone(events[i].Detail)

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 )
@@ -54,7 +54,7 @@ func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, er
 // Known implements store.Machines. If the database fails, Known returns true, so that nobody is refused wrongly.
 func (s *Store) Known(id string, by machine.Proof) (known bool) {
 	err := backend{s}.Visit(context.Background(), id, time.Time{}, func(h *ledger.Hot) ledger.Trace {
-		known = by.Judge(&h.Credential) != identity.Unknown
+		known = by.Judge(&h.Credential) != machinecred.Unknown
 		return ledger.Trace{}
 	})
 	return known || err != nil

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"
@@ -35,14 +35,14 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	for range n {
 		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
 		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
-		r.Hear(machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
+		r.RecordCheck(machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
 		rows, boxes = append(rows, r), append(boxes, b)
 	}
 	must(t, s.Import(t.Context(), rows, nil))
 	return boxes
 }
 
-func (b *box) check(s *Store, at time.Time) (identity.Standing, error) {
+func (b *box) check(s *Store, at time.Time) (machinecred.Standing, error) {
 	b.seq++
 	c := machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
 	rand.Read(c.Given[:])
@@ -52,7 +52,7 @@ func (b *box) check(s *Store, at time.Time) (identity.Standing, error) {
 	return did.Standing, err
 }
 
-func (b *box) want(t testing.TB, s *Store, want identity.Standing) {
+func (b *box) want(t testing.TB, s *Store, want machinecred.Standing) {
 	t.Helper()
 	if got, err := b.check(s, s.opts.Now()); err != nil || got != want {
 		t.Errorf("standing %d, %v, want %d", got, err, want)
@@ -75,20 +75,20 @@ func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
 	s := twoReplicas(t)
 	b := admit(t, s[0], 1)[0]
 	for i := range 6 {
-		b.want(t, s[i%2], identity.Current)
+		b.want(t, s[i%2], machinecred.Current)
 	}
 	before, late := b.row(t, s[0]), *b
 	// Replay an old sequence number to s[0]. It must recognize the check as late, although the newest check went to
 	// s[1].
 	late.seq, late.body = 4, 9
-	if late.want(t, s[0], identity.Current); before.CloneSuspected || !reflect.DeepEqual(before, b.row(t, s[1])) {
+	if late.want(t, s[0], machinecred.Current); before.CloneSuspected || !reflect.DeepEqual(before, b.row(t, s[1])) {
 		t.Errorf("before and after a late check:\n%+v\n%+v", before, b.row(t, s[1]))
 	}
 	clone := *b
 	clone.run = "b"
 	for range 4 {
-		b.want(t, s[0], identity.Current)
-		clone.want(t, s[1], identity.Current)
+		b.want(t, s[0], machinecred.Current)
+		clone.want(t, s[1], machinecred.Current)
 	}
 	if !b.row(t, s[0]).CloneSuspected {
 		t.Error("a clone that uses another replica stays unnoticed")
@@ -128,7 +128,7 @@ func TestChangeWithoutLockDoesNotUndoDeletion(t *testing.T) { // R25
 		}
 		return err
 	}))
-	b.want(t, s[0], identity.Revoked)
+	b.want(t, s[0], machinecred.Revoked)
 }
 
 func TestPlainCheckWritesOneRowAndStrangerNone(t *testing.T) {
@@ -137,8 +137,8 @@ func TestPlainCheckWritesOneRowAndStrangerNone(t *testing.T) {
 	b := admit(t, s, 1)[0]
 	stranger := box{id: b.id, key: secret.New("").Digest()}
 	for range 5 {
-		b.want(t, s, identity.Current)
-		stranger.want(t, s, identity.Unknown)
+		b.want(t, s, machinecred.Current)
+		stranger.want(t, s, machinecred.Unknown)
 	}
 	if got := sql(t, db, "SELECT revision, turn FROM machine, seen"); got != "0|5" {
 		t.Errorf("writes to machine and seen: %s", got)
@@ -165,7 +165,7 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 		}
 	}
 	outage(0)
-	b.want(t, s, identity.Current)
+	b.want(t, s, machinecred.Current)
 	outage(time.Hour)
 	want(wire.Present)
 	// Between two outages, the plane runs for less than one interval. The machine's next check may not have been due

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"
@@ -56,7 +56,7 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 	b := admit(t, s, 1)[0]
 	work := func(id string) error {
 		b.body++
-		if standing, err := b.check(s, time.Now()); err != nil || standing != identity.Current {
+		if standing, err := b.check(s, time.Now()); err != nil || standing != machinecred.Current {
 			return cmp.Or(err, errors.New("the machine was refused"))
 		}
 		if _, err := s.Machine(t.Context(), b.id); err != nil {
@@ -99,7 +99,7 @@ func TestHangingReplicaLosesItsLocks(t *testing.T) {
 			err := s[0].locked(t.Context(), mode{begin: beginWrite, lock: true, once: true}, func(x *tx) error {
 				x.Machine(b.id)
 				hang(x)
-				b.want(t, s[1], identity.Current)
+				b.want(t, s[1], machinecred.Current)
 				repeat(t, func() error { return b.submit(s[1], "a") })
 				return nil
 			})
@@ -133,7 +133,7 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 			t.Fatal(check, read, session, poll, tally)
 		}
 	}
-	b.want(t, open(t, db.DSN(standby.Addr, db.Server.Addr), Options{}), identity.Current)
+	b.want(t, open(t, db.DSN(standby.Addr, db.Server.Addr), Options{}), machinecred.Current)
 }
 
 func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
@@ -159,7 +159,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	b := admit(t, old, 1)[0]
 	const adding = `ALTER TABLE machine ADD COLUMN later bigint NOT NULL DEFAULT 0`
 	together(adding)
-	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), identity.Current)
+	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), machinecred.Current)
 
 	together(adding, `UPDATE plane SET oldest = version`)
 	if _, err := Open(t.Context(), secret.Of(dsn), Options{patient: true}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
@@ -196,7 +196,7 @@ func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
 	}
 	boxes[0].check(s, now.Add(2*time.Hour))
 	s.expire(t.Context(), now.Add(ledger.TombstonesFor+time.Hour))
-	for i, want := range []identity.Standing{identity.Revoked, identity.Unknown, identity.Current} {
+	for i, want := range []machinecred.Standing{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
 	}
 	if n := s.Stats(); n.Tombstones != 1 {
@@ -224,7 +224,7 @@ func TestCommitThatWaitsForStandbyStopsNoPlainCheck(t *testing.T) { // R19
 		}
 		return nil
 	})
-	b.want(t, s, identity.Current)
+	b.want(t, s, machinecred.Current)
 	db.Server.Kill()
 }
 
@@ -249,7 +249,7 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 	}
 	b.row(t, s)
 	must(t, b.submit(s, "a"))
-	b.want(t, s, identity.Current)
+	b.want(t, s, machinecred.Current)
 	b.row(t, s)
 	if n := s.Stats(); n.WriteError != "" || n.Machines != 1 {
 		t.Errorf("the statistics while lists are slow: %+v", n)

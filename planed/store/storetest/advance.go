@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -37,10 +37,10 @@ func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.
 		Join: &machine.Joining{Installation: j.installation.Digest(), SealedAddress: []byte(j.address)}})
 }
 
-func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want identity.Standing) {
+func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want machinecred.Standing) {
 	t.Helper()
 	did, err := j.try(t, s, b, at)
-	if err != nil || did.Standing != want || did.Joined != (want == identity.Current) {
+	if err != nil || did.Standing != want || did.Joined != (want == machinecred.Current) {
 		t.Fatalf("got %+v, %v; want the standing %v", did, err, want)
 	}
 }
@@ -49,9 +49,9 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	b := admitInAdvance(t, s)
 	first, second := newJoiner("first"), newJoiner("second")
-	first.join(t, s, b, Base, identity.Current)
-	second.join(t, s, b, Base, identity.Current)
-	second.join(t, s, b, Base, identity.Current) // the answer was lost
+	first.join(t, s, b, Base, machinecred.Current)
+	second.join(t, s, b, Base, machinecred.Current)
+	second.join(t, s, b, Base, machinecred.Current) // the answer was lost
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
@@ -59,16 +59,16 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 		t.Errorf("the address %q is available before the first check", sealed)
 	}
 	for name, refused := range map[string]secret.Text{"the file": b.Secret, "the replaced installation": first.own} {
-		if out := b.send(t, s, refused, Base); out.Standing != identity.Unknown {
+		if out := b.send(t, s, refused, Base); out.Standing != machinecred.Unknown {
 			t.Errorf("a check with the secret of %s: %+v", name, out)
 		}
 	}
-	if out := b.send(t, s, second.own, Base); out.Standing != identity.Next {
+	if out := b.send(t, s, second.own, Base); out.Standing != machinecred.Next {
 		t.Fatalf("%+v", out)
 	}
-	first.join(t, s, b, Base, identity.Behind)
+	first.join(t, s, b, Base, machinecred.Behind)
 	b.Instance = "b" // a new run of the agent takes the check to the row
-	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != identity.Current {
+	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != machinecred.Current {
 		t.Fatalf("a used admission has expired: %+v", out)
 	}
 	if sealed := row(t, s, b.ID).SealedAddress(); string(sealed) != "second" {
@@ -77,7 +77,7 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 
 	// The record belongs to the installation that has joined.
 	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(), Credential: secret.New("").Digest()}, Base)
-	if err != nil || again.Outcome != identity.Living || again.Row.ID != b.ID {
+	if err != nil || again.Outcome != machinecred.Living || again.Row.ID != b.ID {
 		t.Fatalf("%+v, %v", again, err)
 	}
 	if _, err := second.try(t, s, admitInAdvance(t, s), Base); !errors.Is(err, machine.ErrOtherRecord) {
@@ -93,20 +93,20 @@ func admissionExpires(t *testing.T, f Fixture) { // R7
 	defer s.Close()
 	b := admitInAdvance(t, s)
 	j := newJoiner("address")
-	j.join(t, s, b, Base, identity.Current)
+	j.join(t, s, b, Base, machinecred.Current)
 	end := Base.Add(time.Hour)
-	j.join(t, s, b, end, identity.Unknown)
+	j.join(t, s, b, end, machinecred.Unknown)
 	for _, sec := range []secret.Text{b.Secret, j.own} {
-		if out := b.send(t, s, sec, end); out.Standing != identity.Unknown {
+		if out := b.send(t, s, sec, end); out.Standing != machinecred.Unknown {
 			t.Errorf("a check after the expiry: %+v", out)
 		}
 		standing, err := s.Material(t.Context(), b.ID, machine.Bearer(sec.Digest()), end, 0)
-		if err != nil || standing != identity.Unknown {
+		if err != nil || standing != machinecred.Unknown {
 			t.Errorf("a request for material after the expiry: %v, %v", standing, err)
 		}
 	}
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: end, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	j.join(t, s, b, end, identity.Revoked)
+	j.join(t, s, b, end, machinecred.Revoked)
 }

@@ -7,8 +7,8 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -25,7 +25,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	id, one, two := a.Row.ID, secret.Of("fm_1").Digest(), secret.Of("fm_2").Digest()
 	key, thiefs := secret.Of("key").Digest(), secret.Of("thief's").Digest()
 	seq := uint64(0)
-	check := func(by machine.Proof) identity.Standing {
+	check := func(by machine.Proof) machinecred.Standing {
 		t.Helper()
 		seq++
 		did, err := s.Check(ctx, store.Check{Machine: id, Check: machine.Check{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
@@ -37,15 +37,15 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		}
 		return did.Standing
 	}
-	certify := func(bearer, presented, key secret.Digest) identity.Standing {
+	certify := func(bearer, presented, key secret.Digest) machinecred.Standing {
 		t.Helper()
 		did, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: bearer, Presented: presented, Key: key, Until: Base.Add(8 * time.Hour), At: Base}})
-		if err != nil && !errors.Is(err, identity.ErrSuperseded) {
+		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
 		}
 		return did.Standing
 	}
-	ask := func(r identity.Kind) {
+	ask := func(r machinecred.Kind) {
 		t.Helper()
 		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Ask: &machine.Wish{Kind: "rotate", CredentialKind: r}}); err != nil {
 			t.Fatal(err)
@@ -55,7 +55,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		fx.Crash(t, s)
 		s = fx.Open(t)
 	}
-	is := func(what string, got, want identity.Standing) {
+	is := func(what string, got, want machinecred.Standing) {
 		t.Helper()
 		if got != want {
 			t.Errorf("%s: standing %d, want %d", what, got, want)
@@ -63,28 +63,28 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}
 	cert := machine.Proof{Digest: key, Key: true}
 
-	is("the bearer", check(machine.Bearer(one)), identity.Current)
-	is("a first key that no person asked for", certify(one, secret.Digest{}, key), identity.Barred)
-	is("an unknown machine", func() identity.Standing {
+	is("the bearer", check(machine.Bearer(one)), machinecred.Current)
+	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
+	is("an unknown machine", func() machinecred.Standing {
 		did, err := s.Certify(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", Certification: machine.Certification{Bearer: one, Key: key}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return did.Standing
-	}(), identity.Unknown)
-	ask(identity.MutualTLS)
-	is("the first key", certify(one, secret.Digest{}, key), identity.Current)
+	}(), machinecred.Unknown)
+	ask(machinecred.MutualTLS)
+	is("the first key", certify(one, secret.Digest{}, key), machinecred.Current)
 	crash()
-	is("the bearer secret, before the key is used", check(machine.Bearer(one)), identity.Current)
+	is("the bearer secret, before the key is used", check(machine.Bearer(one)), machinecred.Current)
 	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
-	is("the key's first use", check(cert), identity.Next)
+	is("the key's first use", check(cert), machinecred.Next)
 	crash()
-	is("the key", check(cert), identity.Current)
-	is("the bearer", check(machine.Bearer(one)), identity.Barred)
-	is("a renewal", certify(one, secret.Digest{}, key), identity.Current)
-	is("a thief's key", certify(one, secret.Digest{}, thiefs), identity.Barred)
+	is("the key", check(cert), machinecred.Current)
+	is("the bearer", check(machine.Bearer(one)), machinecred.Barred)
+	is("a renewal", certify(one, secret.Digest{}, key), machinecred.Current)
+	is("a thief's key", certify(one, secret.Digest{}, thiefs), machinecred.Barred)
 	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil || n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
 		t.Errorf("%+v", n)
 	}
@@ -92,37 +92,37 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	if err != nil || m.BarredAt.IsZero() || !m.CertifiedTo.Equal(Base.Add(8*time.Hour)) {
 		t.Errorf("%+v %v", m, err)
 	}
-	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: machine.Bearer(one), Generation: 2, Digest: two, At: Base}); err != nil || did.Standing != identity.Barred {
+	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: machine.Bearer(one), Generation: 2, Digest: two, At: Base}); err != nil || did.Standing != machinecred.Barred {
 		t.Error(did, err)
 	}
 	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: cert, Generation: 2, Digest: two, At: Base}); err != nil || !did.Staged {
 		t.Error(did, err)
 	}
-	is("the next bearer secret, before a switch to bearer is requested", check(machine.Bearer(two)), identity.Barred)
-	ask(identity.Bearer)
-	is("the key, before the next generation is used", check(cert), identity.Current)
-	is("the old generation", check(machine.Bearer(one)), identity.Barred)
-	is("the next generation", check(machine.Bearer(two)), identity.Next)
+	is("the next bearer secret, before a switch to bearer is requested", check(machine.Bearer(two)), machinecred.Barred)
+	ask(machinecred.Bearer)
+	is("the key, before the next generation is used", check(cert), machinecred.Current)
+	is("the old generation", check(machine.Bearer(one)), machinecred.Barred)
+	is("the next generation", check(machine.Bearer(two)), machinecred.Next)
 	crash()
-	is("the next generation", check(machine.Bearer(two)), identity.Current)
-	is("the old key", check(cert), identity.Behind)
+	is("the next generation", check(machine.Bearer(two)), machinecred.Current)
+	is("the old key", check(cert), machinecred.Behind)
 	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
-	ask(identity.MutualTLS)
-	if _, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: two, Key: key, At: Base}}); !errors.Is(err, identity.ErrSuperseded) {
+	ask(machinecred.MutualTLS)
+	if _, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: two, Key: key, At: Base}}); !errors.Is(err, machinecred.ErrSuperseded) {
 		t.Errorf("certifying the old key again: %v, want ErrSuperseded", err)
 	}
 	again := machine.Proof{Digest: thiefs, Key: true}
-	is("another key", certify(two, secret.Digest{}, thiefs), identity.Current)
-	is("the new key's first use", check(again), identity.Next)
+	is("another key", certify(two, secret.Digest{}, thiefs), machinecred.Current)
+	is("the new key's first use", check(again), machinecred.Next)
 	if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	crash()
-	is("the key of a machine that was deleted", check(again), identity.Revoked)
-	is("its bearer", check(machine.Bearer(two)), identity.Revoked)
-	is("a certificate request from a deleted machine", certify(two, thiefs, thiefs), identity.Revoked)
+	is("the key of a machine that was deleted", check(again), machinecred.Revoked)
+	is("its bearer", check(machine.Bearer(two)), machinecred.Revoked)
+	is("a certificate request from a deleted machine", certify(two, thiefs, thiefs), machinecred.Revoked)
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Error(problems, err)
 	}

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -74,7 +74,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	f.Crash(t, s)
 	s = f.Open(t)
 	did, err := decide(a, Member, true)
-	if err != nil || did.Outcome != identity.Made || did.Row.Owner != "mo" || string(did.Request.SealedAddress) != "address" || did.Row.Credential.Current != a.cred.Digest() {
+	if err != nil || did.Outcome != machinecred.Made || did.Row.Owner != "mo" || string(did.Request.SealedAddress) != "address" || did.Row.Credential.Current != a.cred.Digest() {
 		t.Fatal(did, err)
 	}
 	f.Crash(t, s)
@@ -145,13 +145,13 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	if err := retry.ask(t, s, Base); err != nil {
 		t.Fatal(err)
 	}
-	if did, err := decide(retry, Owner, true); err != nil || did.Outcome != identity.Replaced {
+	if did, err := decide(retry, Owner, true); err != nil || did.Outcome != machinecred.Replaced {
 		t.Fatal(did, err)
 	}
 	// Approval must fail for a machine that has already used its credential, and the request must stay pending
 	// (R23).
 	if c, err := s.Check(ctx, store.Check{Machine: did.Row.ID, Check: machine.Check{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
-		Body: func() (*wire.CheckBody, error) { b := Running(); return &b, nil }}); err != nil || c.Standing != identity.Current {
+		Body: func() (*wire.CheckBody, error) { b := Running(); return &b, nil }}); err != nil || c.Standing != machinecred.Current {
 		t.Fatal(c, err)
 	}
 	thief := newApplicant()

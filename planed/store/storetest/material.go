@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	engine "fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
@@ -25,7 +25,7 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 		Check: machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, Digest: [16]byte{1}, At: at,
 			Gate: version, Retiring: retiring},
 		Body: func() (*wire.CheckBody, error) { return &b.Body, nil }})
-	if err != nil || did.Standing != identity.Current {
+	if err != nil || did.Standing != machinecred.Current {
 		t.Fatal(did, err)
 	}
 }
@@ -177,32 +177,32 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	s := f.Open(t)
 	b := newBox(t, s, Owner)
 	next := secret.New("fm_")
-	ask := func(id string, key secret.Text, want identity.Standing) {
+	ask := func(id string, key secret.Text, want machinecred.Standing) {
 		t.Helper()
 		if got, err := s.Material(t.Context(), id, machine.Bearer(key.Digest()), Base, 0); err != nil || got != want {
 			t.Errorf("standing %v, %v, want %v", got, err, want)
 		}
 	}
-	ask(b.ID, b.Secret, identity.Current) // the first use marks the credential as proven
+	ask(b.ID, b.Secret, machinecred.Current) // the first use marks the credential as proven
 	if r, err := s.Machine(t.Context(), b.ID); err != nil || !r.Credential.Proven {
 		t.Errorf("%+v, %v", r, err)
 	}
-	ask(b.ID, next, identity.Unknown)
-	ask(wire.NewMachineID(), b.Secret, identity.Unknown)
-	ask("m_", b.Secret, identity.Unknown)
+	ask(b.ID, next, machinecred.Unknown)
+	ask(wire.NewMachineID(), b.Secret, machinecred.Unknown)
+	ask("m_", b.Secret, machinecred.Unknown)
 	if _, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: next.Digest(), At: Base}); err != nil {
 		t.Fatal(err)
 	}
-	ask(b.ID, b.Secret, identity.Current)
-	ask(b.ID, next, identity.Next)
-	ask(b.ID, next, identity.Current)
-	ask(b.ID, b.Secret, identity.Behind)
+	ask(b.ID, b.Secret, machinecred.Current)
+	ask(b.ID, next, machinecred.Next)
+	ask(b.ID, next, machinecred.Current)
+	ask(b.ID, b.Secret, machinecred.Behind)
 	f.Crash(t, s)
 	s = f.Open(t)
-	ask(b.ID, b.Secret, identity.Behind)
+	ask(b.ID, b.Secret, machinecred.Behind)
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	ask(b.ID, next, identity.Revoked)
+	ask(b.ID, next, machinecred.Revoked)
 	s.Close()
 }

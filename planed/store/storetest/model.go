@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -24,18 +24,18 @@ type modelBox struct {
 	lastSeen time.Time
 }
 
-func (m *modelBox) want(gen int) identity.Standing {
+func (m *modelBox) want(gen int) machinecred.Standing {
 	switch {
-	case gen > len(m.secrets), gen < m.current-identity.Kept:
-		return identity.Unknown
+	case gen > len(m.secrets), gen < m.current-machinecred.Kept:
+		return machinecred.Unknown
 	case m.deleted:
-		return identity.Revoked
+		return machinecred.Revoked
 	case gen == m.current:
-		return identity.Current
+		return machinecred.Current
 	case gen == m.current+1:
-		return identity.Next
+		return machinecred.Next
 	}
-	return identity.Behind
+	return machinecred.Behind
 }
 
 // model runs random operations, crashes and reopenings on a store and on a simple model, and compares them.
@@ -57,7 +57,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			"admit": func(rt *rapid.T) {
 				m := &modelBox{inst: secret.New("").Digest(), secrets: []secret.Text{secret.New("fm_")}, current: 1}
 				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, Credential: m.secrets[0].Digest()}, now)
-				if err != nil || a.Outcome != identity.Made {
+				if err != nil || a.Outcome != machinecred.Made {
 					rt.Fatal(a, err)
 				}
 				m.box = &Box{ID: a.Row.ID, Instance: "a", Body: Running()}
@@ -73,7 +73,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				switch {
 				case err != nil || a.Row.ID != m.box.ID:
 					rt.Fatal(a, err)
-				case m.proven && a.Outcome != identity.Living, !m.proven && a.Outcome != identity.Replaced:
+				case m.proven && a.Outcome != machinecred.Living, !m.proven && a.Outcome != machinecred.Replaced:
 					rt.Fatal(a.Outcome)
 				case !m.proven:
 					m.secrets = []secret.Text{next}
@@ -92,10 +92,10 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 					rt.Fatalf("generation %d of %d: standing %d, want %d", gen, m.current, out.Standing, m.want(gen))
 				}
 				switch out.Standing {
-				case identity.Next:
+				case machinecred.Next:
 					m.current++
 					m.proven, m.lastSeen = true, now
-				case identity.Current:
+				case machinecred.Current:
 					m.proven, m.lastSeen = true, now
 				}
 			},

@@ -9,8 +9,8 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
@@ -38,7 +38,7 @@ func (b *Box) request(at time.Time) store.MachineRequest {
 func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) string {
 	t.Helper()
 	did, err := s.ClaimOrder(t.Context(), b.request(at), order.Claim{Have: have, Idle: len(have) == 0})
-	if err != nil || did.Standing != identity.Current {
+	if err != nil || did.Standing != machinecred.Current {
 		t.Fatal(did.Standing, err)
 	}
 	if did.Order == nil {
@@ -52,7 +52,7 @@ func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) s
 
 func (b *Box) report(t *testing.T, s store.Store, id string, r wire.OrderReport) {
 	t.Helper()
-	if did, err := s.ReportOrder(t.Context(), b.request(Base), id, &r); err != nil || did.Standing != identity.Current || did.Order == nil {
+	if did, err := s.ReportOrder(t.Context(), b.request(Base), id, &r); err != nil || did.Standing != machinecred.Current || did.Order == nil {
 		t.Fatal(did, err)
 	}
 }
@@ -129,10 +129,10 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	submit(t, s, b, "a", Owner, nil)
 	stranger := *b
 	stranger.Secret = secret.New("fm_")
-	if did, err := s.ClaimOrder(t.Context(), stranger.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != identity.Unknown || did.Order != nil {
+	if did, err := s.ClaimOrder(t.Context(), stranger.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
-	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Standing != identity.Unknown || did.Order != nil {
+	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Standing != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 	other := newBox(t, s, Owner)
@@ -145,7 +145,7 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 		t.Fatal(err)
 	}
 	b.Secret = next
-	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != identity.Next || did.Order == nil {
+	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != machinecred.Next || did.Order == nil {
 		t.Error(did, err)
 	}
 	if r := row(t, s, b.ID); r.Credential.Generation != 2 {

@@ -6,8 +6,8 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // keyOrigins plays a thief who hides a key's origin behind a key that he removes again.
@@ -27,7 +27,7 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 		}
 	}
 	apply(store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:between", Key: "ssh-ed25519 AAAA"}})
-	at = at.Add(vouch.Youth)
+	at = at.Add(rightschange.Youth)
 	l, session := login("SHA256:between", secret.Text{}, at)
 	if _, err := s.Login(t.Context(), l); err != nil {
 		t.Fatal(err)

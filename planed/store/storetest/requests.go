@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -18,43 +18,43 @@ func rotation(t *testing.T, f Fixture) { // R20
 	b := newBox(t, s, Owner)
 	one, two := b.Secret, secret.New("fm_")
 	b.send(t, s, one, Base)
-	rotate := func(by secret.Text, gen int64, d secret.Digest) (identity.Standing, error) {
+	rotate := func(by secret.Text, gen int64, d secret.Digest) (machinecred.Standing, error) {
 		did, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()), Generation: gen, Digest: d, At: Base})
 		return did.Standing, err
 	}
-	if st, err := rotate(secret.New("fm_"), 2, two.Digest()); err != nil || st != identity.Unknown {
+	if st, err := rotate(secret.New("fm_"), 2, two.Digest()); err != nil || st != machinecred.Unknown {
 		t.Fatal(st, err)
 	}
 	for range 2 {
-		if st, err := rotate(one, 2, two.Digest()); err != nil || st != identity.Current {
+		if st, err := rotate(one, 2, two.Digest()); err != nil || st != machinecred.Current {
 			t.Fatal(st, err)
 		}
 	}
-	if _, err := rotate(one, 3, secret.New("fm_").Digest()); !errors.Is(err, identity.ErrGeneration) {
+	if _, err := rotate(one, 3, secret.New("fm_").Digest()); !errors.Is(err, machinecred.ErrGeneration) {
 		t.Fatal(err)
 	}
-	if out := b.send(t, s, one, Base); out.Standing != identity.Current || out.Generation != 1 {
+	if out := b.send(t, s, one, Base); out.Standing != machinecred.Current || out.Generation != 1 {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != identity.Next || out.Generation != 2 {
+	if out := b.send(t, s, two, Base); out.Standing != machinecred.Next || out.Generation != 2 {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != identity.Current || out.Generation != 2 {
+	if out := b.send(t, s, two, Base); out.Standing != machinecred.Current || out.Generation != 2 {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, one, Base); out.Standing != identity.Behind {
+	if out := b.send(t, s, one, Base); out.Standing != machinecred.Behind {
 		t.Fatal(out)
 	}
-	if st, err := rotate(one, 2, secret.New("fm_").Digest()); err != nil || st != identity.Behind {
+	if st, err := rotate(one, 2, secret.New("fm_").Digest()); err != nil || st != machinecred.Behind {
 		t.Fatal(st, err)
 	}
-	if st, err := rotate(two, 2, two.Digest()); err != nil || st != identity.Current {
+	if st, err := rotate(two, 2, two.Digest()); err != nil || st != machinecred.Current {
 		t.Fatal("a repeated rotation must be accepted:", st, err)
 	}
 	// A staged secret also becomes current when it authenticates a rotation request.
 	three, four := secret.New("fm_"), secret.New("fm_")
 	rotate(two, 3, three.Digest())
-	if st, err := rotate(three, 4, four.Digest()); err != nil || st != identity.Next {
+	if st, err := rotate(three, 4, four.Digest()); err != nil || st != machinecred.Next {
 		t.Fatal(st, err)
 	}
 	if r := row(t, s, b.ID); r.Credential.Generation != 3 || r.Credential.Next.IsZero() || !r.StagedAt.Equal(Base) || !r.BehindAt.Equal(Base) {

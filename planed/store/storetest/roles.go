@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // runRoles runs each test on a store with the owner dana and the operator ola.
@@ -133,14 +133,14 @@ func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.By) {
 }
 
 func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machine.By) {
-	dana.Proof = vouch.Proof{Key: "SHA256:d", NeedsTouch: true}
+	dana.Proof = rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}
 	for _, step := range []struct {
 		key  store.Key
 		want error
 	}{
-		{store.Key{Fingerprint: "SHA256:ordinary", Key: "ssh-ed25519 AAAA"}, vouch.ErrUntouched},
+		{store.Key{Fingerprint: "SHA256:ordinary", Key: "ssh-ed25519 AAAA"}, rightschange.ErrUntouched},
 		{store.Key{Fingerprint: "SHA256:first", Key: "sk-ssh-ed25519@openssh.com AAAA"}, nil},
-		{store.Key{Fingerprint: "SHA256:second", Key: "sk-ssh-ed25519@openssh.com AAAA"}, vouch.ErrUntouched},
+		{store.Key{Fingerprint: "SHA256:second", Key: "sk-ssh-ed25519@openssh.com AAAA"}, rightschange.ErrUntouched},
 	} {
 		_, err := s.ChangePerson(t.Context(), store.PersonChange{By: dana, At: Base, Name: "dana", AddKey: &step.key})
 		if !errors.Is(err, step.want) {

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -145,7 +145,7 @@ func admitBox(t *testing.T, s store.Store, by machine.By, at time.Time) *Box {
 	t.Helper()
 	b := &Box{Secret: secret.New("fm_"), Instance: "a", Body: Running()}
 	a, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: b.Secret.Digest()}, at)
-	if err != nil || a.Outcome != identity.Made {
+	if err != nil || a.Outcome != machinecred.Made {
 		t.Fatal(a, err)
 	}
 	b.ID = a.Row.ID
@@ -191,22 +191,22 @@ func life(t *testing.T, f Fixture) { // R23
 	}
 	at := Base.Add(time.Minute)
 	for i := range 3 {
-		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Standing != identity.Current || out.Generation != 1 {
+		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Standing != machinecred.Current || out.Generation != 1 {
 			t.Fatalf("%+v", out)
 		}
 	}
 	if r := row(t, s, b.ID); !r.LastCheck.Equal(at.Add(2*time.Second)) || r.Told.Said != wire.SaidRunning {
 		t.Fatalf("%+v", r)
 	}
-	if out := b.send(t, s, secret.New("fm_"), at); out.Standing != identity.Unknown {
+	if out := b.send(t, s, secret.New("fm_"), at); out.Standing != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 	stranger := &Box{ID: wire.NewMachineID(), Instance: "a", Body: Running()}
-	if out := stranger.send(t, s, b.Secret, at); out.Standing != identity.Unknown {
+	if out := stranger.send(t, s, b.Secret, at); out.Standing != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 	stranger.ID = "not an ID"
-	if out := stranger.send(t, s, b.Secret, at); out.Standing != identity.Unknown {
+	if out := stranger.send(t, s, b.Secret, at); out.Standing != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 
@@ -215,7 +215,7 @@ func life(t *testing.T, f Fixture) { // R23
 		t.Fatal(err)
 	}
 	late := at.Add(2 * time.Hour)
-	if out := b.send(t, s, b.Secret, late); out.Standing != identity.Revoked {
+	if out := b.send(t, s, b.Secret, late); out.Standing != machinecred.Revoked {
 		t.Fatalf("%+v", out)
 	}
 	_, err = s.Machine(t.Context(), b.ID)
@@ -249,36 +249,36 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	}
 	first, second, third := secret.New("fm_"), secret.New("fm_"), secret.New("fm_")
 	a, err := admit(Member, first)
-	if err != nil || a.Outcome != identity.Made {
+	if err != nil || a.Outcome != machinecred.Made {
 		t.Fatal(a, err)
 	}
 	id := a.Row.ID
-	if a, err = admit(Member, first); err != nil || a.Outcome != identity.Same || a.Row.ID != id {
+	if a, err = admit(Member, first); err != nil || a.Outcome != machinecred.Same || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
 	if _, err = admit(Other, second); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal(err)
 	}
-	if a, err = admit(Member, second); err != nil || a.Outcome != identity.Replaced || a.Row.ID != id {
+	if a, err = admit(Member, second); err != nil || a.Outcome != machinecred.Replaced || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
 	b := &Box{ID: id, Instance: "a", Body: Running()}
-	if out := b.send(t, s, first, Base); out.Standing != identity.Unknown {
+	if out := b.send(t, s, first, Base); out.Standing != machinecred.Unknown {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, second, Base); out.Standing != identity.Current {
+	if out := b.send(t, s, second, Base); out.Standing != machinecred.Current {
 		t.Fatal(out)
 	}
-	if a, err = admit(Owner, third); err != nil || a.Outcome != identity.Living || a.Row.ID != id {
+	if a, err = admit(Owner, third); err != nil || a.Outcome != machinecred.Living || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
-	if out := b.send(t, s, third, Base); out.Standing != identity.Unknown {
+	if out := b.send(t, s, third, Base); out.Standing != machinecred.Unknown {
 		t.Fatal(out)
 	}
 	if _, err := s.Edit(t.Context(), id, store.Change{By: Member, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	if a, err = admit(Other, third); err != nil || a.Outcome != identity.Made || a.Row.ID == id || a.Row.Owner != "ola" {
+	if a, err = admit(Other, third); err != nil || a.Outcome != machinecred.Made || a.Row.ID == id || a.Row.Owner != "ola" {
 		t.Fatal(a, err)
 	}
 	clean(t, s)
@@ -427,20 +427,20 @@ func reopen(t *testing.T, f Fixture) {
 	if after := row(t, s, b.ID); !reflect.DeepEqual(after, before) {
 		t.Errorf("the row changed when the store was opened again:\n%+v\n%+v", before, after)
 	}
-	if out := dead.send(t, s, dead.Secret, Base); out.Standing != identity.Revoked {
+	if out := dead.send(t, s, dead.Secret, Base); out.Standing != machinecred.Revoked {
 		t.Error(out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != identity.Next {
+	if out := b.send(t, s, two, Base); out.Standing != machinecred.Next {
 		t.Error(out)
 	}
 	// The store has confirmed that the staged secret is now current, so this change must survive a crash.
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
-	if out := b.send(t, s, b.Secret, Base); out.Standing != identity.Behind {
+	if out := b.send(t, s, b.Secret, Base); out.Standing != machinecred.Behind {
 		t.Error("the promotion was lost:", out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != identity.Current {
+	if out := b.send(t, s, two, Base); out.Standing != machinecred.Current {
 		t.Error(out)
 	}
 	clean(t, s)

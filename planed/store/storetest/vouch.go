@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rightschange"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/vouch"
 )
 
 // rights attempts every kind of change that a key must vouch for, and returns each attempt's error.
@@ -23,7 +23,7 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 		return err
 	}
 	session := by
-	session.Proof = vouch.Proof{}
+	session.Proof = rightschange.Proof{}
 	box, err := s.Admit(ctx, machine.Admission{By: session, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, at)
 	if err != nil {
 		t.Fatal("cannot admit a machine with only a session:", err)
@@ -49,17 +49,17 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 // changesNeedAKey tests that a login session alone is not enough to change access rights (R8).
 func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 	for name, c := range map[string]struct {
-		proof vouch.Proof
+		proof rightschange.Proof
 		after time.Duration // time since the login
 		want  error         // nil if the change must succeed
 	}{
-		"a recent login":                {vouch.Proof{}, time.Minute, nil},
-		"an older login":                {vouch.Proof{}, vouch.Recent, vouch.ErrUnsigned},
-		"a signature":                   {vouch.Proof{Key: "SHA256:d"}, vouch.Recent, nil},
-		"another person's signature":    {vouch.Proof{Key: "SHA256:m"}, time.Minute, vouch.ErrUnsigned},
-		"an unknown key's signature":    {vouch.Proof{Key: "SHA256:x"}, time.Minute, vouch.ErrUnsigned},
-		"no touch, but one is required": {vouch.Proof{Key: "SHA256:d", NeedsTouch: true}, vouch.Recent, vouch.ErrUntouched},
-		"a touch, and one is required":  {vouch.Proof{Key: "SHA256:d", Touched: true, NeedsTouch: true}, vouch.Recent, nil},
+		"a recent login":                {rightschange.Proof{}, time.Minute, nil},
+		"an older login":                {rightschange.Proof{}, rightschange.Recent, rightschange.ErrUnsigned},
+		"a signature":                   {rightschange.Proof{Key: "SHA256:d"}, rightschange.Recent, nil},
+		"another person's signature":    {rightschange.Proof{Key: "SHA256:m"}, time.Minute, rightschange.ErrUnsigned},
+		"an unknown key's signature":    {rightschange.Proof{Key: "SHA256:x"}, time.Minute, rightschange.ErrUnsigned},
+		"no touch, but one is required": {rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}, rightschange.Recent, rightschange.ErrUntouched},
+		"a touch, and one is required":  {rightschange.Proof{Key: "SHA256:d", Touched: true, NeedsTouch: true}, rightschange.Recent, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fresh(t).Open(t)
@@ -101,8 +101,8 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 	}
 	s.Close()
 	s = f.Open(t) // the key's waiting period must survive a restart
-	var young *vouch.YoungError
-	for _, after := range []time.Duration{time.Minute, vouch.Youth - 1, vouch.Youth} {
+	var young *rightschange.YoungError
+	for _, after := range []time.Duration{time.Minute, rightschange.Youth - 1, rightschange.Youth} {
 		l, session := login("SHA256:new", secret.Text{}, Base.Add(after))
 		if _, err := s.Login(ctx, l); err != nil {
 			t.Fatal("a new key cannot log in:", err)
@@ -112,7 +112,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		for _, key := range []string{"", "SHA256:new"} {
 			by.Proof.Key = key
 			err := add(by, "SHA256:third", Base.Add(after))
-			if after < vouch.Youth && !errors.As(err, &young) || after >= vouch.Youth && err != nil {
+			if after < rightschange.Youth && !errors.As(err, &young) || after >= rightschange.Youth && err != nil {
 				t.Errorf("key added %s ago, request signed by %q: %v", after, key, err)
 			}
 		}

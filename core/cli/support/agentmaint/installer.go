@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Installer runs the steps of an update, a rollback or an uninstall over SSH. The caller must close it.
@@ -25,7 +25,7 @@ type Installer struct {
 }
 
 // Steps changes one machine. "in" belongs to this call alone.
-type Steps func(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error)
+type Steps func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error)
 
 // NewInstaller returns an Installer for the selected machines. A dry run needs no login.
 func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {

@@ -6,13 +6,13 @@ import (
 
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
 	r := orOrder{change: needsBatches{}, sel: fanout.Spec{Does: "restart"}.List(), rows: map[string]wire.Machine{"old": {}}}
-	outcome, err := r.wouldDo(t.Context(), &fanout.One{Machine: lookup.Machine{ID: "old", Link: &operator.Link{}}})
+	outcome, err := r.wouldDo(t.Context(), &fanout.One{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
 	if want := "would restart, only if SSH works"; err != nil || outcome.Words != want {
 		t.Errorf("with a link: got %q and %v, want %q", outcome.Words, err, want)
 	}

@@ -11,14 +11,14 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // ChangeNumber returns the flag that tells agentd where a change of the signers stands among all changes (R37).
 func ChangeNumber() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
-func AgentTooOld(link operator.Link, what string) error {
+func AgentTooOld(link localstate.Link, what string) error {
 	return tooold.Agent(link.Name, what).WithHint("fleet update %s", link.Machine)
 }
 

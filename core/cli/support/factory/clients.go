@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // clients has the connections of one command.
@@ -33,7 +33,7 @@ type planeAt struct {
 
 // Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
 // else the login session. A job logs in first.
-func (f *Factory) Connect() (*operator.Plane, *planeclient.Client, error) {
+func (f *Factory) Connect() (*localstate.Plane, *planeclient.Client, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return nil, nil, err
@@ -54,7 +54,7 @@ func (f *Factory) Connect() (*operator.Plane, *planeclient.Client, error) {
 }
 
 // planeClient returns the command's client, without a token.
-func (f *Factory) planeClient(p *operator.Plane) (*planeclient.Client, error) {
+func (f *Factory) planeClient(p *localstate.Plane) (*planeclient.Client, error) {
 	return f.client(planeAt{server{p.URL(), p.RootsPEM()}, f.Identity.HasToken()})
 }
 
@@ -84,7 +84,7 @@ func (f *Factory) client(at planeAt) (*planeclient.Client, error) {
 
 // dialPlane opens a connection to the plane in the background, with a request that needs no login. The command's first request
 // then finds that connection, or reports the failure.
-func (f *Factory) dialPlane(p *operator.Plane) {
+func (f *Factory) dialPlane(p *localstate.Plane) {
 	client, err := f.planeClient(p)
 	if err != nil {
 		return
@@ -104,7 +104,7 @@ func (f *Factory) noteTokenEnd(t wire.Token) {
 }
 
 // changeSigner signs changes of rights with the login key, when the plane asks for that.
-func (f *Factory) changeSigner(p *operator.Plane) planeclient.Sign {
+func (f *Factory) changeSigner(p *localstate.Plane) planeclient.Sign {
 	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
 		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
 			f.call.Notef("touch your security key to sign this change")

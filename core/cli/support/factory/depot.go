@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -17,7 +17,7 @@ import (
 // team's directory yet counts first.
 func (f *Factory) DepotPlace() (*depot.Location, error) {
 	p, err := f.optionalPlane()
-	if err == nil && p.Team() != nil && !p.Changes().Has(operator.DepotChange) {
+	if err == nil && p.Team() != nil && !p.Changes().Has(localstate.DepotChange) {
 		if s := p.Team().Settings; s != nil && s.Depot != nil {
 			return new(s.Depot.Place()), nil
 		}
@@ -26,7 +26,7 @@ func (f *Factory) DepotPlace() (*depot.Location, error) {
 }
 
 // ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
-func (f *Factory) ChosenDepot() (d *operator.Depot) {
+func (f *Factory) ChosenDepot() (d *localstate.Depot) {
 	place, err := f.DepotPlace()
 	if err == nil && place != nil {
 		d, err = f.DepotAt(*place)
@@ -57,12 +57,12 @@ func (f *Factory) DepotUsageAt(ctx context.Context, place depot.Location) (depot
 	if p, err := f.optionalPlane(); err == nil {
 		team = p.Team()
 	}
-	return operator.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(place)}, team)
+	return localstate.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(place)}, team)
 }
 
 // DepotAt returns a depot with this computer's keys for it. The caller must close it. It does not connect yet.
-func (f *Factory) DepotAt(place depot.Location) (*operator.Depot, error) {
-	var access operator.DepotAccess
+func (f *Factory) DepotAt(place depot.Location) (*localstate.Depot, error) {
+	var access localstate.DepotAccess
 	if place.Bucket == "" {
 		access.Client = f.DepotClient(place)
 	}
@@ -70,11 +70,11 @@ func (f *Factory) DepotAt(place depot.Location) (*operator.Depot, error) {
 		access.Team = p.Team()
 		access.SignPass = func(message []byte) ([]byte, error) { return f.signPass(p, message) }
 	}
-	return operator.OpenDepot(f.Dirs, place, access)
+	return localstate.OpenDepot(f.Dirs, place, access)
 }
 
 // signPass signs the request for a pass. A token without a key lacks a right, and has not mistyped the command.
-func (f *Factory) signPass(p *operator.Plane, message []byte) ([]byte, error) {
+func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) {
 	key := f.ownSession(p).Key
 	defer key.Close()
 	signature, err := key.Sign(message, wire.NamespacePass)

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -22,9 +22,9 @@ type exchangeState struct {
 	linkFailed atomic.Bool
 
 	mu     sync.Mutex
-	edited *operator.Plane // whose directory the command may have changed
-	failed error           // of the last exchange
-	downAt time.Time       // when the depot has last failed to answer
+	edited *localstate.Plane // whose directory the command may have changed
+	failed error             // of the last exchange
+	downAt time.Time         // when the depot has last failed to answer
 	warned bool
 }
 
@@ -42,7 +42,7 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeam has read the view
 		return
 	}
-	s := f.ownSession(new(operator.Plane))
+	s := f.ownSession(new(localstate.Plane))
 	s.Plane = nil
 	defer s.Key.Close()
 	public, err := s.Key.PublicKey()
@@ -71,10 +71,10 @@ func (f *Factory) FetchTeam() {
 // downFor is how long a command does not wait again for a depot that has not answered.
 const downFor = time.Minute
 
-func (f *Factory) exchange(ctx context.Context, p *operator.Plane) error {
+func (f *Factory) exchange(ctx context.Context, p *localstate.Plane) error {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
-	if time.Since(f.exchanges.downAt) < downFor && !p.Changes().Has(operator.DepotChange) {
+	if time.Since(f.exchanges.downAt) < downFor && !p.Changes().Has(localstate.DepotChange) {
 		return f.exchanges.failed
 	}
 	f.exchanges.failed = team.Exchange(ctx, f.ownSession(p))
@@ -86,7 +86,7 @@ func (f *Factory) exchange(ctx context.Context, p *operator.Plane) error {
 }
 
 // Fetch is like FetchTeam, but asks the depot each time, and brings p up to date.
-func (f *Factory) Fetch(p *operator.Plane) {
+func (f *Factory) Fetch(p *localstate.Plane) {
 	ctx := f.call.Context()
 	err := f.exchange(ctx, p)
 	f.exchanges.mu.Lock()
@@ -103,7 +103,7 @@ func (f *Factory) Fetch(p *operator.Plane) {
 }
 
 // beforeEdit implements team.Session.BeforeEdit. If the plane is unreachable, it skips the check.
-func (f *Factory) beforeEdit(ctx context.Context, p *operator.Plane) error {
+func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 	f.noteEdit(p)
 	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
@@ -120,14 +120,14 @@ func (f *Factory) beforeEdit(ctx context.Context, p *operator.Plane) error {
 	return ctx.Err()
 }
 
-func (f *Factory) noteEdit(p *operator.Plane) {
+func (f *Factory) noteEdit(p *localstate.Plane) {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
 	f.exchanges.edited = p
 }
 
 // Edited returns the plane whose team the command may have changed, or nil.
-func (f *Factory) Edited() *operator.Plane {
+func (f *Factory) Edited() *localstate.Plane {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
 	return f.exchanges.edited
@@ -138,7 +138,7 @@ const CodeUnstored = "team_unstored"
 
 // Store gives the depot what this computer has written for the team. If the caller goes on after CodeUnstored, the command
 // ends with that error.
-func (f *Factory) Store(ctx context.Context, p *operator.Plane) error {
+func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 	if team.Unstored(f.Dirs, p.Team()) == 0 {
 		return nil
 	}
@@ -159,7 +159,7 @@ func (f *Factory) Store(ctx context.Context, p *operator.Plane) error {
 }
 
 // StoreAgain is Store for a depot that has answered since the last attempt.
-func (f *Factory) StoreAgain(ctx context.Context, p *operator.Plane) error {
+func (f *Factory) StoreAgain(ctx context.Context, p *localstate.Plane) error {
 	f.exchanges.mu.Lock()
 	f.exchanges.downAt = time.Time{}
 	f.exchanges.mu.Unlock()
@@ -167,7 +167,7 @@ func (f *Factory) StoreAgain(ctx context.Context, p *operator.Plane) error {
 }
 
 // AnnounceMove tells the depot that a team has left, because the colleagues still ask there.
-func (f *Factory) AnnounceMove(ctx context.Context, p *operator.Plane, from depot.Location) {
+func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
 	if err := team.ExchangeAt(ctx, f.ownSession(p), from); err != nil {
 		f.call.Notef("fleet: the former depot cannot tell your colleagues, so each of them must run this command too: %s", fault.Of(err).Msg)
 	}

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/sudo"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -28,13 +28,13 @@ import (
 type Factory struct {
 	// Identity says who is acting, and Dirs has that actor's state. Neither changes during the command.
 	Identity Identity
-	Dirs     operator.Dirs
+	Dirs     localstate.Dirs
 	// Sudo has the person's sudo password, once a host has asked for it.
 	Sudo *sudo.Keeper
 
 	call      *Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
 	globals   cmdflags.Globals
-	shared    operator.Shared
+	shared    localstate.Shared
 	views     teamViews
 	exchanges exchangeState
 	clients   clients
@@ -50,7 +50,7 @@ type Factory struct {
 
 // New resolves who is acting. It contacts no server. The caller must close the result.
 func New(c *command.Call) *Factory {
-	f := &Factory{Dirs: operator.DirsOf(c.Getenv), globals: cmdflags.GlobalsOf(c)}
+	f := &Factory{Dirs: localstate.DirsOf(c.Getenv), globals: cmdflags.GlobalsOf(c)}
 	f.call = &Call{Call: c, Factory: f}
 	f.views.byDir = map[string]*teamdir.View{}
 	f.clients.planes = map[planeAt]*planeclient.Client{}
@@ -68,4 +68,4 @@ func New(c *command.Call) *Factory {
 }
 
 // Changed returns the plane for which the command has changed something that its team shares, or nil.
-func (f *Factory) Changed() *operator.Plane { return f.shared.Changed() }
+func (f *Factory) Changed() *localstate.Plane { return f.shared.Changed() }

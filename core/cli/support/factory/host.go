@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // HostArgument is a resolved HOST argument.
@@ -39,11 +39,11 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 	if err != nil {
 		return typed, err
 	}
-	l, found, ambiguous := operator.FindLink(links, word, true)
+	l, found, ambiguous := localstate.FindLink(links, word, true)
 	if !found && ambiguous == nil {
 		return typed, nil
 	}
-	if named, err := operator.SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
+	if named, err := localstate.SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
 		return typed, err
 	}
 	if ambiguous != nil {

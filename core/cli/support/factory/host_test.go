@@ -10,15 +10,15 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 func TestUnknownHostSuggestsMachine(t *testing.T) {
 	home := t.TempDir()
 	getenv := func(name string) string { return map[string]string{"HOME": home}[name] }
-	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
 	if err == nil {
-		err = p.Links().SaveAll(t.Context(), []operator.Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
+		err = p.Links().SaveAll(t.Context(), []localstate.Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/invitation"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Identity says who is acting: a job, a token, or else the person who has logged in on this computer.
@@ -49,11 +49,11 @@ func (who Identity) JobKey() *keyring.Source {
 }
 
 // SigningKey returns the key that signs for a command. "named" is the value of --sign-key. The caller must close the key.
-func SigningKey(c *Call, p *operator.Plane, named string) *keyring.Key {
+func SigningKey(c *Call, p *localstate.Plane, named string) *keyring.Key {
 	return &keyring.Key{Call: c.Call, Plane: p, Source: c.Factory.Identity.signingKey(p, named)}
 }
 
-func (who Identity) signingKey(p *operator.Plane, named string) *keyring.Source {
+func (who Identity) signingKey(p *localstate.Plane, named string) *keyring.Source {
 	switch {
 	case named != "" && named == who.flagValue: // it may be a pipe, which the command can read only once
 		return who.flagKey
@@ -68,7 +68,7 @@ func (who Identity) signingKey(p *operator.Plane, named string) *keyring.Source 
 }
 
 // depotKey returns the key that gets a pass. A job without an invitation needs the pass before it has logged in.
-func (who Identity) depotKey(p *operator.Plane) *keyring.Source {
+func (who Identity) depotKey(p *localstate.Plane) *keyring.Source {
 	if who.flagKey == nil && who.variableKey != nil && !hasFullLogin(p) {
 		return who.variableKey
 	}
@@ -76,14 +76,16 @@ func (who Identity) depotKey(p *operator.Plane) *keyring.Source {
 }
 
 // variableHasLoggedIn reports whether the stored login belongs to the key in KeyVariable.
-func (who Identity) variableHasLoggedIn(p *operator.Plane) bool {
+func (who Identity) variableHasLoggedIn(p *localstate.Plane) bool {
 	return who.variableKey != nil && p.Login().Key() != "" && who.variableKey.Fingerprint() == p.Login().Key()
 }
 
-func hasFullLogin(p *operator.Plane) bool { return p.Login().Key() != "" && !p.Login().HasLimitedKey() }
+func hasFullLogin(p *localstate.Plane) bool {
+	return p.Login().Key() != "" && !p.Login().HasLimitedKey()
+}
 
 // Origins says where the identity and its key come from. A token has no key.
-func (f *Factory) Origins(p *operator.Plane) (identity, key string) {
+func (f *Factory) Origins(p *localstate.Plane) (identity, key string) {
 	switch who := f.Identity; {
 	case who.HasToken():
 		return f.tokenSetting() + " (" + who.TokenFile + ")", ""

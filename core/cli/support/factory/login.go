@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -26,9 +26,9 @@ import (
 const renewWithin = 6 * time.Hour
 
 // token returns what the command presents to the plane.
-func (f *Factory) token(p *operator.Plane, client *planeclient.Client) (secret.Text, error) {
+func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret.Text, error) {
 	if f.Identity.HasToken() {
-		return operator.TokenFile(f.call.File(f.Identity.TokenFile))
+		return localstate.TokenFile(f.call.File(f.Identity.TokenFile))
 	}
 	if p.Team() != nil {
 		f.loggedIn.Do(func() { f.loginErr = f.logInAlone(p, client) })
@@ -48,7 +48,7 @@ func (f *Factory) token(p *operator.Plane, client *planeclient.Client) (secret.T
 }
 
 // selfLoginKey returns the key that logs in by itself, or nil if a person must run fleet login.
-func (who Identity) selfLoginKey(p *operator.Plane) *keyring.Source {
+func (who Identity) selfLoginKey(p *localstate.Plane) *keyring.Source {
 	login := p.Login()
 	switch {
 	case who.Job != nil:
@@ -68,7 +68,7 @@ func (who Identity) selfLoginKey(p *operator.Plane) *keyring.Source {
 }
 
 // logInAlone makes sure that a key which logs in by itself has a session.
-func (f *Factory) logInAlone(p *operator.Plane, client *planeclient.Client) error {
+func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) error {
 	source := f.Identity.selfLoginKey(p)
 	if source == nil {
 		f.warnOfIgnoredKey(p)
@@ -110,7 +110,7 @@ func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 }
 
 // warnOfIgnoredKey warns a job that runs in a member's account, and lacks its invitation.
-func (f *Factory) warnOfIgnoredKey(p *operator.Plane) {
+func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 	if f.Identity.variableKey == nil {
 		return
 	}
@@ -120,7 +120,7 @@ func (f *Factory) warnOfIgnoredKey(p *operator.Plane) {
 }
 
 // sessionLasts asks the plane, because a new role or a restore ends a session early.
-func sessionLasts(c *command.Call, p *operator.Plane, client *planeclient.Client) (bool, error) {
+func sessionLasts(c *command.Call, p *localstate.Plane, client *planeclient.Client) (bool, error) {
 	token, err := p.Login().Session()
 	if err != nil {
 		return false, nil
@@ -132,7 +132,7 @@ func sessionLasts(c *command.Call, p *operator.Plane, client *planeclient.Client
 	return me.ExpiresAt != nil && time.Until(me.ExpiresAt.Time) > renewWithin, err
 }
 
-func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key ssh.Signer) error {
+func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key ssh.Signer) error {
 	ctx := c.Context()
 	public := signerfile.Of(key.PublicKey())
 	challenge, err := client.Challenge(ctx)
@@ -186,7 +186,7 @@ func (f *Factory) RenewLogin() error {
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
 func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
-	p, err := f.open(operator.Selection{URL: url})
+	p, err := f.open(localstate.Selection{URL: url})
 	if err != nil || p.Login().Key() != fingerprint || !p.Login().HasLimitedKey() {
 		return refusal
 	}
@@ -194,7 +194,7 @@ func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) erro
 }
 
 // explainRefusal adds what the team's list says about a key that the plane has refused.
-func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error {
+func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) error {
 	switch key, listed := teamlist.FindKey(p.Team().List.Keys(), fingerprint); {
 	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused, f.Code == wire.CodeServerRestored:
 		return f

@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Plane returns the local state of the selected plane, with this computer's copy of its team. It needs no login. It contacts
 // the plane only to fetch the root certificate for a pin that is new on this computer.
 //
 // Each call reads the state anew, and so sees the command's earlier changes.
-func (f *Factory) Plane() (*operator.Plane, error) {
+func (f *Factory) Plane() (*localstate.Plane, error) {
 	p, err := f.open(f.Selection())
 	if err == nil && f.globals.Team == "" && f.Identity.Job == nil {
 		f.noteMove(p)
@@ -24,15 +24,15 @@ func (f *Factory) Plane() (*operator.Plane, error) {
 }
 
 // Selection returns the plane that the flags and settings name. Commands that start or join a team open it without a team.
-func (f *Factory) Selection() operator.Selection {
-	return operator.Selection{URL: f.Dirs.ResolvePlane(f.globals.Plane), Pin: f.globals.CAPin, HasToken: f.Identity.HasToken()}
+func (f *Factory) Selection() localstate.Selection {
+	return localstate.Selection{URL: f.Dirs.ResolvePlane(f.globals.Plane), Pin: f.globals.CAPin, HasToken: f.Identity.HasToken()}
 }
 
 // SelectPlane makes the rest of the command use the plane at this URL. No other goroutine may be using the factory.
 func (f *Factory) SelectPlane(url string) { f.globals.Plane = url }
 
 // optionalPlane is Plane for work that also succeeds without a plane. It does not fetch a root certificate for --ca-pin alone.
-func (f *Factory) optionalPlane() (*operator.Plane, error) {
+func (f *Factory) optionalPlane() (*localstate.Plane, error) {
 	selection := f.Selection()
 	if f.globals.Team == "" && f.Identity.Job == nil {
 		selection.Pin = ""
@@ -40,7 +40,7 @@ func (f *Factory) optionalPlane() (*operator.Plane, error) {
 	return f.open(selection)
 }
 
-func (f *Factory) open(selection operator.Selection) (*operator.Plane, error) {
+func (f *Factory) open(selection localstate.Selection) (*localstate.Plane, error) {
 	dir, err := f.namedTeam()
 	if err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func (f *Factory) namedTeam() (string, error) {
 }
 
 // openWithNamedTeam returns the team's plane. If --plane names another plane, that plane has no team.
-func (f *Factory) openWithNamedTeam(selection operator.Selection, dir string) (*operator.Plane, error) {
+func (f *Factory) openWithNamedTeam(selection localstate.Selection, dir string) (*localstate.Plane, error) {
 	v, err := f.view(dir)
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (f *Factory) openWithNamedTeam(selection operator.Selection, dir string) (*
 }
 
 // noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
-func (f *Factory) noteMove(p *operator.Plane) {
+func (f *Factory) noteMove(p *localstate.Plane) {
 	v := p.Team()
 	if v == nil || v.Settings == nil {
 		return
@@ -115,7 +115,7 @@ func (f *Factory) noteMove(p *operator.Plane) {
 	f.notedMove.Do(func() {
 		urls, _ := p.URLs() // without them, the note may be needless
 		hasLeftURL := !sameURL && slices.Contains(urls.Known, v.Settings.Plane)
-		if !hasLeftURL && !p.Changes().Has(operator.TeamChange{Kind: operator.ChangePlane}) {
+		if !hasLeftURL && !p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangePlane}) {
 			f.call.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
 		}
 	})

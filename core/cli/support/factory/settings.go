@@ -6,14 +6,14 @@ import (
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Settings returns the effective value of each global flag, and where that value was set. "further" lists
 // additional flags to include. Settings does not contact the plane.
 func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 	d := c.Factory.Dirs
-	_, files, err := operator.ReadSettings(d)
+	_, files, err := localstate.ReadSettings(d)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -69,7 +69,7 @@ func NoteTeamProblems(c *command.Call, v *teamdir.View) {
 }
 
 // FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
-func (f *Factory) FollowTeam(p *operator.Plane, v *teamdir.View) error {
+func (f *Factory) FollowTeam(p *localstate.Plane, v *teamdir.View) error {
 	f.views.mu.Lock()
 	f.views.byDir[v.Dir] = v
 	f.views.mu.Unlock()
@@ -78,7 +78,7 @@ func (f *Factory) FollowTeam(p *operator.Plane, v *teamdir.View) error {
 }
 
 // ChooseTeam is like FollowTeam, and first changes the person's decisions about the team.
-func (f *Factory) ChooseTeam(p *operator.Plane, v *teamdir.View, change func(*operator.TeamChoice)) error {
+func (f *Factory) ChooseTeam(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamChoice)) error {
 	if err := p.Membership().ChangeChoice(f.call.Context(), change); err != nil {
 		return err
 	}
@@ -86,9 +86,9 @@ func (f *Factory) ChooseTeam(p *operator.Plane, v *teamdir.View, change func(*op
 }
 
 // NoteForTeam notes a change for the team of a command that also works without a plane.
-func (f *Factory) NoteForTeam(change operator.TeamChange) error {
+func (f *Factory) NoteForTeam(change localstate.TeamChange) error {
 	p, err := f.optionalPlane()
-	if errors.Is(err, operator.ErrNoPlane) {
+	if errors.Is(err, localstate.ErrNoPlane) {
 		return nil
 	}
 	if err != nil {
@@ -98,12 +98,12 @@ func (f *Factory) NoteForTeam(change operator.TeamChange) error {
 }
 
 // TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
-func TeamSession(c *Call, p *operator.Plane, signKey string) team.Session {
+func TeamSession(c *Call, p *localstate.Plane, signKey string) team.Session {
 	f := c.Factory
 	return f.session(c.Call, p, f.Identity.signingKey(p, signKey))
 }
 
-func (f *Factory) session(c *command.Call, p *operator.Plane, key *keyring.Source) team.Session {
+func (f *Factory) session(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Session {
 	return team.Session{
 		Printer:     c,
 		Quiet:       c.WantsJSON(),
@@ -112,14 +112,14 @@ func (f *Factory) session(c *command.Call, p *operator.Plane, key *keyring.Sourc
 		Key:         &touchingKey{keyring.Key{Call: c, Plane: p, Source: key}},
 		DepotClient: f.DepotClient,
 		Follow:      func(v *teamdir.View) error { return f.FollowTeam(p, v) },
-		Choose:      func(v *teamdir.View, change func(*operator.TeamChoice)) error { return f.ChooseTeam(p, v, change) },
+		Choose:      func(v *teamdir.View, change func(*localstate.TeamChoice)) error { return f.ChooseTeam(p, v, change) },
 		LastRead:    &f.views.lastRead,
 		BeforeEdit:  func(ctx context.Context) error { return f.beforeEdit(ctx, p) },
 	}
 }
 
 // ownSession returns a session with the key that the command shows to the depot.
-func (f *Factory) ownSession(p *operator.Plane) team.Session {
+func (f *Factory) ownSession(p *localstate.Plane) team.Session {
 	return f.session(f.call.Call, p, f.Identity.depotKey(p))
 }
 

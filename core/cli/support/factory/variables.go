@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // The variables of a job. Each has a path, or the content of the file, as it is or in base64.
@@ -78,7 +78,7 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	if command.IsContent(value) {
 		text, err = contentOf(InviteVariable, value)
 	} else {
-		text, err = operator.ReadInvitation(value)
+		text, err = localstate.ReadInvitation(value)
 		logIn = remedy.Fix(asPerson, "login", "--invite-file", value)
 	}
 	if err != nil {

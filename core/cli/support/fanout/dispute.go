@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Undisputed is like AtPlane with abbreviations, but refuses a name that a link uses for another machine.
@@ -31,7 +31,7 @@ func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client
 }
 
 // checkRecorded is CheckLinkName for a command that does not need the plane.
-func checkRecorded(ctx context.Context, c *factory.Call, l operator.Link) error {
+func checkRecorded(ctx context.Context, c *factory.Call, l localstate.Link) error {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func checkRecorded(ctx context.Context, c *factory.Call, l operator.Link) error 
 
 // NameCheck finds disputed names in a list of the plane's machines.
 type NameCheck struct {
-	plane   *operator.Plane
+	plane   *localstate.Plane
 	linked  map[string]string // machine lookup.IDs by the names of their links
 	names   map[string]string // the names of links by machine ID
 	renamed map[string]bool   // link names whose machine has another name at the plane
@@ -57,7 +57,7 @@ type NameCheck struct {
 }
 
 // NewNameCheck returns a NameCheck for the plane's links.
-func NewNameCheck(p *operator.Plane) *NameCheck {
+func NewNameCheck(p *localstate.Plane) *NameCheck {
 	n := &NameCheck{plane: p, linked: map[string]string{}, names: map[string]string{}, renamed: map[string]bool{}, others: map[string]string{}}
 	links, _ := p.Links().All() // unreadable links lead no command anywhere
 	for _, l := range links {
@@ -79,10 +79,10 @@ func (n *NameCheck) See(m *wire.Machine) {
 
 // Report records the disputes that See has found, and names them.
 func (n *NameCheck) Report(ctx context.Context, c *command.Call) {
-	found := map[string]operator.Dispute{}
+	found := map[string]localstate.Dispute{}
 	for _, name := range slices.Sorted(maps.Keys(n.renamed)) {
 		if other := n.others[name]; other != "" {
-			found[name] = operator.Dispute{Linked: n.linked[name], AtPlane: other}
+			found[name] = localstate.Dispute{Linked: n.linked[name], AtPlane: other}
 			c.Notef("fleet: the name %s means machine %s at the plane, but machine %s on this computer", name, other, n.linked[name])
 		}
 	}

@@ -31,8 +31,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // DefaultParallel is the default value for --parallel.
@@ -148,7 +148,7 @@ func NoDestination(c *factory.Call, m lookup.Machine) error {
 	if p, err := c.Factory.Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
-		hint = view.PullHint + "\n" + hint
+		hint = phrase.PullHint + "\n" + hint
 	}
 	if instead := withoutSSHHint(c.Call, name); instead != "" {
 		hint += "\nwithout SSH: " + instead

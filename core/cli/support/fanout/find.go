@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Find resolves a MACHINE argument to a machine.
@@ -76,7 +76,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 }
 
 // unlinked returns the error for a name that matches no link and could not be looked up at the plane.
-func unlinked(word string, p *operator.Plane, err error) error {
+func unlinked(word string, p *localstate.Plane, err error) error {
 	links, _ := p.Links().All() // the caller has read them
 	names := make([]string, len(links))
 	for i, l := range links {
@@ -88,7 +88,7 @@ func unlinked(word string, p *operator.Plane, err error) error {
 }
 
 // unsure returns the error for an abbreviated machine name that could not be checked with the plane.
-func unsure(word string, l operator.Link, several, err error) error {
+func unsure(word string, l localstate.Link, several, err error) error {
 	if several != nil {
 		return several
 	}
@@ -97,7 +97,7 @@ func unsure(word string, l operator.Link, several, err error) error {
 		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
 }
 
-func ofLink(l operator.Link) lookup.Machine {
+func ofLink(l localstate.Link) lookup.Machine {
 	return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
 }
 
@@ -146,7 +146,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 
 // withLink combines a machine record with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
-func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
+func withLink(p *localstate.Plane, m wire.Machine) lookup.Machine {
 	out := lookup.Machine{ID: m.ID, Name: m.Name}
 	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
@@ -155,7 +155,7 @@ func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
 }
 
 // fetchUnlessLinked returns the plane. If the machine has no link, it first asks the depot whether a colleague has made one.
-func fetchUnlessLinked(f *factory.Factory, machine string) (*operator.Plane, error) {
+func fetchUnlessLinked(f *factory.Factory, machine string) (*localstate.Plane, error) {
 	p, err := f.Plane()
 	if err != nil || !p.Team().Mode().InDepot() || p.Links().Has(machine) {
 		return p, err

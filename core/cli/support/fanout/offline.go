@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // listedLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
@@ -55,7 +55,7 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 	if len(machines) == 0 {
 		return nil, outage
 	}
-	c.Notef("fleet: the plane is unreachable, so fleet selects from this computer's links and signed labels: %s", view.Count(len(machines), "machine", "machines"))
+	c.Notef("fleet: the plane is unreachable, so fleet selects from this computer's links and signed labels: %s", phrase.Count(len(machines), "machine", "machines"))
 	if len(unlabeled) > 0 {
 		c.Notef("left out, because they have no signed labels: %s", Counted(unlabeled))
 	}

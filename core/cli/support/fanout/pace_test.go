@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Each letter of a case is a machine: it succeeds (s), fails (f), is unreachable (u) or has no link (n). The work on
@@ -37,7 +37,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 			var machines []lookup.Machine
 			var order []int
 			for kind := range strings.SplitSeq(c.machines, "") {
-				m := lookup.Machine{Name: kind, Link: &operator.Link{}}
+				m := lookup.Machine{Name: kind, Link: &localstate.Link{}}
 				if kind == "n" {
 					m.Link = nil
 				}

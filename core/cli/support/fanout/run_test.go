@@ -19,15 +19,15 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // machines returns n machines with names and links.
 func machines(n int) []lookup.Machine {
 	out := make([]lookup.Machine, n)
 	for i := range out {
-		out[i] = lookup.Machine{ID: fmt.Sprintf("m_%026d", i), Name: fmt.Sprintf("box-%d", i), Link: &operator.Link{}}
+		out[i] = lookup.Machine{ID: fmt.Sprintf("m_%026d", i), Name: fmt.Sprintf("box-%d", i), Link: &localstate.Link{}}
 	}
 	return out
 }

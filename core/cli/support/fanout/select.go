@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Selection describes the machines that a command line selects.
@@ -329,7 +329,7 @@ func ErrNoMatch() error {
 }
 
 // places returns the machines that a filter selects, and by ID why some of them must be left out.
-func (s *Selection) places(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
+func (s *Selection) places(ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
 	if s.Spec.ReadsOnly {
 		list, err := client.NamesAndIDs(ctx, f)
 		return list, nil, err

@@ -4,16 +4,16 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/cli/support/keyring"
-	"fleet.example/fleet/core/install/compose"
+	"fleet.example/fleet/core/install/addplugins"
 )
 
 // Artifacts returns the source of the artifacts for all machines of the command.
-func (e *Env) Artifacts() (*compose.Composer, error) {
+func (e *Env) Artifacts() (*addplugins.Composer, error) {
 	signers, err := e.Signers()
 	if err != nil {
 		return nil, err
 	}
-	e.artifacts.CompareAndSwap(nil, &compose.Composer{Dirs: e.ArtifactDirs(), Signers: signers, Catalog: e.Catalog, Key: e.artifactKey, Notef: e.Call.Notef})
+	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{Dirs: e.ArtifactDirs(), Signers: signers, Catalog: e.Catalog, Key: e.artifactKey, Notef: e.Call.Notef})
 	return e.artifacts.Load(), nil
 }
 

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // Destination holds the flags that say how to reach a HOST, and how its host key is confirmed.
@@ -73,7 +73,7 @@ func SudoFlag(into *bool) command.Flag {
 
 // CheckScope rejects an invalid value of --scope.
 func CheckScope(scope string) error {
-	if scope != "" && scope != place.User && scope != place.System {
+	if scope != "" && scope != agentpath.User && scope != agentpath.System {
 		return fault.Usagef("--scope must be user or system, not %q", scope)
 	}
 	return nil

@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/compose"
-	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
@@ -27,9 +27,9 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/place"
-	"fleet.example/fleet/core/system/place/workstation"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/clipath"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
@@ -37,12 +37,12 @@ import (
 type Env struct {
 	build     Build
 	Call      *factory.Call
-	Dirs      operator.Dirs
+	Dirs      localstate.Dirs
 	stateDir  string
 	Catalog   *plugin.Catalog
 	plugins   *plugin.Pool // the running transports and service managers
 	Refusals  ssh.Refusals
-	artifacts atomic.Pointer[compose.Composer]
+	artifacts atomic.Pointer[addplugins.Composer]
 	Resolver  sshconfig.Resolver
 	Pins      *hostkey.Store
 	// SignKey is the file of the key that signs an artifact with plugins, or "" for the login key.
@@ -67,7 +67,7 @@ func With(b Build, run func(context.Context, *Env, *factory.Call) error) func(co
 
 // New returns the Env of a command. The caller must close it.
 func New(b Build, c *factory.Call) (*Env, error) {
-	e := &Env{build: b, Call: c, Dirs: c.Factory.Dirs, Resolver: operator.SSHResolver(c.Getenv)}
+	e := &Env{build: b, Call: c, Dirs: c.Factory.Dirs, Resolver: localstate.SSHResolver(c.Getenv)}
 	var err error
 	if e.stateDir, err = e.Dirs.State(); err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (e *Env) Close() {
 }
 
 // serviceManager returns a service manager plugin. One process serves all machines of a command.
-func (e *Env) serviceManager(ctx context.Context, name string) (register.Manager, error) {
+func (e *Env) serviceManager(ctx context.Context, name string) (osservice.Manager, error) {
 	s, err := e.plugins.Service(ctx, name)
 	if err != nil {
 		return nil, err // returning s would produce a non-nil interface that holds a nil pointer
@@ -142,7 +142,7 @@ func (e *Env) ArtifactDirs() []string {
 		dirs = append(dirs, filepath.Join(d, "artifacts"))
 	}
 	if self, err := os.Executable(); err == nil {
-		for _, place := range workstation.ProgramDirs(self) {
+		for _, place := range clipath.ProgramDirs(self) {
 			dirs = append(dirs, filepath.Join(place, "artifacts"))
 		}
 	}
@@ -161,7 +161,7 @@ func (e *Env) Connector() ssh.Connector {
 
 // Installer returns the environment for an install. For commands that change nothing, p and client
 // can be nil.
-func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install.Env, error) {
+func (e *Env) Installer(p *localstate.Plane, client *planeclient.Client) (*install.Env, error) {
 	signers, err := e.Signers()
 	if err != nil {
 		return nil, err
@@ -213,7 +213,7 @@ func (e *Env) sudoWithPassword(ctx context.Context, c *ssh.Conn) error {
 }
 
 // openAgent connects to the agent on a machine.
-func (e *Env) openAgent(ctx context.Context, c *ssh.Conn, d place.Dirs) (steps.Agent, error) {
+func (e *Env) openAgent(ctx context.Context, c *ssh.Conn, d agentpath.Dirs) (steps.Agent, error) {
 	a := ssh.NewAgentSocket(c, d, "", e.Notef)
 	t, err := a.Mint(ctx, "")
 	if err != nil {

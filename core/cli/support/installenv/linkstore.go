@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // linkStore implements install.LinkStore with the local state of a plane.
 type linkStore struct {
-	operator.Links
-	plane *operator.Plane
+	localstate.Links
+	plane *localstate.Plane
 }
 
 func (s linkStore) LearnAddress(machine string, id wire.Identity) error {
@@ -29,7 +29,7 @@ func (s linkStore) NoteFirstLabels(machine string, labels map[string]string) err
 }
 
 func (s linkStore) NoteDeleted(machine string) error {
-	return s.plane.Changes().Note(operator.TeamChange{Kind: operator.ChangeDeleted, Subject: machine})
+	return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
 }
 
 func (s linkStore) OwnKeys() []string {

@@ -11,12 +11,12 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // SignChange signs a request that changes rights at the plane, and returns the value for wire.HeaderSignature. The
 // nonce comes from the plane. With "touch", a security key signs.
-func SignChange(c *command.Call, p *operator.Plane, nonce string, change wire.Change, touch bool) (string, error) {
+func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.Change, touch bool) (string, error) {
 	if strings.ContainsFunc(change.Method+change.Path+nonce, unprintable) {
 		return "", fault.Usagef("cannot sign: the request or the plane's nonce has an unprintable character")
 	}
@@ -36,7 +36,7 @@ func unprintable(r rune) bool { return r <= ' ' || r > '~' }
 
 // changeKey returns the key for signing permission changes: a security key if "touch" is set, and otherwise
 // the login key.
-func changeKey(c *command.Call, p *operator.Plane, touch bool) (ssh.Signer, func(), error) {
+func changeKey(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, func(), error) {
 	if touch {
 		return securityKey(c, p)
 	}

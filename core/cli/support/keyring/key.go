@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Key signs orders and the files of a team. It is not safe for concurrent use.
 type Key struct {
 	Call   *command.Call
-	Plane  *operator.Plane
+	Plane  *localstate.Plane
 	Source *Source
 
 	Signer ssh.Signer

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // signingHost is the host whose ssh configuration says where the person's keys are. No such host exists, so the
@@ -102,7 +102,7 @@ func (k *keyring) addConfigured() {
 		return
 	}
 	k.configured = true
-	config, err := operator.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
+	config, err := localstate.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
 	if err != nil {
 		cmdflags.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
 		return

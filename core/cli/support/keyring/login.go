@@ -13,16 +13,16 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Login is Source.Open for a key that the command needs only once.
-func Login(c *command.Call, flag, named string, known *operator.Plane) (s ssh.Signer, done func(), err error) {
+func Login(c *command.Call, flag, named string, known *localstate.Plane) (s ssh.Signer, done func(), err error) {
 	return NewSource(flag, named).Open(c, known)
 }
 
 // find returns a key with one of these fingerprints. It prefers the key of the last login.
-func (k *keyring) find(flag string, fingerprints []string, known *operator.Plane) (ssh.Signer, error) {
+func (k *keyring) find(flag string, fingerprints []string, known *localstate.Plane) (ssh.Signer, error) {
 	if known != nil && slices.Contains(fingerprints, known.Login().Key()) {
 		fingerprints = append([]string{known.Login().Key()}, fingerprints...)
 		k.files = append(k.files, known.Login().KeyFile())
@@ -61,7 +61,7 @@ func (k *keyring) notFound(flag string, fingerprints []string) error {
 
 // choose returns the key of the last login to the plane, or else the only key. The keys of the ssh configuration are
 // candidates for the only key if there is no other, so that they do not make a clear choice ambiguous.
-func (k *keyring) choose(flag string, known *operator.Plane) (ssh.Signer, error) {
+func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, error) {
 	remembered := ""
 	if known != nil {
 		remembered = known.Login().Key()

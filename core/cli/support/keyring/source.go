@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Source is a flag or variable that names a key. It reads a file only once, so the file can be a pipe. It is safe for
@@ -75,7 +75,7 @@ func (s *Source) Origin() string {
 
 // Open returns the named key. Without a name, that is the key of the last login to "known", which can be nil, or else the
 // only key. done() closes the connections to ssh-agents.
-func (s *Source) Open(c *command.Call, known *operator.Plane) (key ssh.Signer, done func(), err error) {
+func (s *Source) Open(c *command.Call, known *localstate.Plane) (key ssh.Signer, done func(), err error) {
 	if s.read != nil {
 		if key, err := s.signer(nil); err == nil { // a key without a passphrase needs no ssh-agent
 			return key, func() {}, nil

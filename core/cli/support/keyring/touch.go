@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Admitter wraps a plane client to support planes that require a security key for admitting machines.
 type Admitter struct {
 	*planeclient.Client
 	Call  *command.Call
-	Plane *operator.Plane
+	Plane *localstate.Plane
 }
 
 // Admit asks the plane to admit a machine. If the plane demands a security key, Admit asks the person to touch
@@ -45,7 +45,7 @@ func WantsTouch(err error) bool {
 
 // securityKey picks a hardware security key from the ssh-agent. It prefers the login key. Failing that, the
 // ssh-agent must hold exactly one security key. done() closes the connection to the ssh-agent.
-func securityKey(c *command.Call, p *operator.Plane) (key ssh.Signer, done func(), err error) {
+func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done func(), err error) {
 	ring := openKeyring(c)
 	if !slices.ContainsFunc(ring.inAgents, isSecurityKey) {
 		ring.addConfigured()
@@ -81,7 +81,7 @@ func securityKey(c *command.Call, p *operator.Plane) (key ssh.Signer, done func(
 }
 
 // Touch asks the person to touch a security key, and returns the key's signature for `subject`.
-func Touch(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
+func Touch(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
 	key, done, err := securityKey(c, p)
 	if err != nil {
 		return nil, err

@@ -35,13 +35,13 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Commands returns the commands that build() makes, with the flags for meetings and with a Reach that obeys them.
 func Commands(links reach.Reach, build func(reach.Reach) []*command.Command) []*command.Command {
-	m := &meeter{links: links, failed: map[string]error{}, unused: map[string]*operator.Meeting{}}
+	m := &meeter{links: links, failed: map[string]error{}, unused: map[string]*localstate.Meeting{}}
 	via := links
 	via.Find = m.findWithLogin
 	via.Open = m.open
@@ -74,7 +74,7 @@ type meeter struct {
 	mayLogIn atomic.Bool                  // the person has agreed, and the plane has not answered yet
 
 	unusedMu sync.Mutex
-	unused   map[string]*operator.Meeting // asked for by this command, and not connected yet
+	unused   map[string]*localstate.Meeting // asked for by this command, and not connected yet
 }
 
 // wantsMeeting reports whether the command meets a machine, instead of using its link.
@@ -96,7 +96,7 @@ func (m *meeter) find(ctx context.Context, c *factory.Call, word string) (lookup
 		return m.links.Find(ctx, c, word)
 	}
 	if _, linked, _ := p.Links().Find(word, true); !linked {
-		named := slices.DeleteFunc(p.Meetings().All(), func(k *operator.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
+		named := slices.DeleteFunc(p.Meetings().All(), func(k *localstate.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
 		if len(named) == 1 {
 			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
 		}
@@ -204,7 +204,7 @@ func (m *meeter) isLockedOut(ctx context.Context, c *factory.Call, machine looku
 }
 
 // requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.
-func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *operator.Plane, machine lookup.Machine) (*operator.Meeting, error) {
+func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine) (*localstate.Meeting, error) {
 	if m.links.Behalf != nil {
 		return nil, errNotInMux
 	}
@@ -218,7 +218,7 @@ func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *operato
 		return nil, err
 	}
 	if p.Login().HasLimitedKey() && c.Interactive() { // a script gets the depot's own refusal
-		return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot connect to %s", machine.Label()).WithHint(operator.LimitedKeyHint)
+		return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot connect to %s", machine.Label()).WithHint(localstate.LimitedKeyHint)
 	}
 	if err := m.openClient(c); err != nil {
 		return nil, err
@@ -253,10 +253,10 @@ func (m *meeter) failureOf(machine lookup.Machine) error {
 }
 
 // submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
-func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []lookup.Machine) {
+func (m *meeter) submitInvitations(ctx context.Context, p *localstate.Plane, chosen depot.Location, machines []lookup.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
 	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.Login().HasLimitedKey() {
-		err = fault.Of(err).WithHint(operator.LimitedKeyHint)
+		err = fault.Of(err).WithHint(localstate.LimitedKeyHint)
 	}
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
@@ -324,7 +324,7 @@ func (m *meeter) withdrawUnused() {
 	}
 }
 
-func withdrawOrder(ctx context.Context, p *operator.Plane, client *planeclient.Client, meeting *operator.Meeting) {
+func withdrawOrder(ctx context.Context, p *localstate.Plane, client *planeclient.Client, meeting *localstate.Meeting) {
 	if _, err := client.CancelOrder(ctx, meeting.Machine, meeting.Order); err == nil {
 		p.Meetings().Drop(meeting)
 	}

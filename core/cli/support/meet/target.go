@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 const (
@@ -43,9 +43,9 @@ type target struct {
 	reach.Target
 	meeter  *meeter
 	call    *factory.Call
-	plane   *operator.Plane
+	plane   *localstate.Plane
 	machine lookup.Machine
-	meeting *operator.Meeting
+	meeting *localstate.Meeting
 
 	stop    context.CancelFunc
 	keeping sync.WaitGroup
@@ -58,7 +58,7 @@ func IsMeeting(t reach.Target) bool {
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
-func (m *meeter) connectAtDepot(ctx context.Context, c *factory.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (*target, error) {
+func (m *meeter) connectAtDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine, meeting *localstate.Meeting) (*target, error) {
 	key, err := p.Machines().Key(machine.ID)
 	if err != nil {
 		return nil, err

@@ -68,7 +68,7 @@ func (s *Server) dial(ctx context.Context) (net.Conn, error) {
 }
 
 // connect connects to fleet-host, and verifies that it runs under the same account. The socket's directory has
-// already been checked by operator.Dirs.
+// already been checked by localstate.Dirs.
 func connect(ctx context.Context, path string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err != nil {

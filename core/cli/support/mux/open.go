@@ -27,7 +27,7 @@ import (
 type Options struct {
 	Program string // the path of fleet-host
 	Version string // the version of the client
-	Socket  string // the socket of the shared fleet-host (see workstation.MuxSocket)
+	Socket  string // the socket of the shared fleet-host (see clipath.MuxSocket)
 	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new shared
 	// fleet-host. If an older fleet-host still listens there, it then finishes its work and exits.
 	Former string

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/clipath"
 )
 
 // OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
@@ -28,7 +28,7 @@ func OptionsOf(c *factory.Call) (Options, error) {
 	if err != nil {
 		return Options{}, err
 	}
-	o := Options{Program: program, Version: c.Version, Socket: workstation.MuxSocket(c.Getenv, dir, program),
+	o := Options{Program: program, Version: c.Version, Socket: clipath.MuxSocket(c.Getenv, dir, program),
 		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
 	if d.Job != nil { // the shared connections belong to the account's owner
 		o.Private = true

@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/clipath"
 )
 
 // Executable returns the path of fleet-host.
@@ -14,7 +14,7 @@ func Executable() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot find fleet's own directory: %w", err)
 	}
-	program, found, searched := workstation.FindProgram(self, "fleet-host")
+	program, found, searched := clipath.FindProgram(self, "fleet-host")
 	if !found {
 		return "", fault.New(fault.Failure, "no_fleet_host", "cannot find fleet-host in %s", searched).
 			WithHint("install fleet's programs into one directory")
@@ -24,5 +24,5 @@ func Executable() (string, error) {
 
 // BuildOf identifies the fleet-host executable at the given path, which was installed together with a program of this version.
 func BuildOf(program, version string) Build {
-	return Build{Version: version, Program: workstation.BuildOf(program)}
+	return Build{Version: version, Program: clipath.BuildOf(program)}
 }

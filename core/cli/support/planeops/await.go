@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // Until polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
@@ -46,20 +46,20 @@ func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, wa
 
 // notYet returns the error for a machine that did not reach the wanted state in time.
 func notYet(m wire.Machine, want string, limit time.Duration) error {
-	name := view.MachineName(m.Name, m.ID)
+	name := phrase.MachineName(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
-		return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: its agent is %s", limit, name, want, view.Clean(view.LifecycleWords(m.Lifecycle))).
+		return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: its agent is %s", limit, name, want, phrase.Clean(phrase.LifecycleWords(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
-	f := fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: %s", limit, name, want, view.Clean(cmp.Or(view.WhyNoWork(m), "it is present, and accepts work")))
+	f := fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: %s", limit, name, want, phrase.Clean(cmp.Or(phrase.WhyNoWork(m), "it is present, and accepts work")))
 	var remedies []string
 	for _, b := range m.Readiness.Blockers {
 		if want != wire.Ready || !b.Blocks() {
 			continue
 		}
-		f.Msg += fmt.Sprintf("; %s: %s", view.Clean(b.Code), view.Clean(b.Detail))
+		f.Msg += fmt.Sprintf("; %s: %s", phrase.Clean(b.Code), phrase.Clean(b.Detail))
 		if b.Remedy != "" {
-			remedies = append(remedies, view.Clean(view.RemedyOf(b, name)))
+			remedies = append(remedies, phrase.Clean(phrase.RemedyOf(b, name)))
 		}
 	}
 	f.Hint = strings.Join(remedies, "\n")

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
@@ -23,7 +23,7 @@ func FindAtPlane(client *planeclient.Client) fanout.Find {
 
 // Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
 // the machine's SSH link and its saved address for orders.
-func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
+func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
 	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
 		return wire.Machine{}, err
 	}
@@ -34,7 +34,7 @@ func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, 
 	if err := p.Changes().NoteName(id, name); err != nil {
 		return m, err
 	}
-	if err := p.Links().Update(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
+	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
 		return m, err
 	}
 	if a, err := p.Machines().Address(id); err == nil && a.Name != "" {

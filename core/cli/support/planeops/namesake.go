@@ -7,8 +7,8 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Namesake is a machine with the same name as another one. A duplicate name is not an error, because
@@ -16,12 +16,12 @@ import (
 // duplicates.
 type Namesake struct {
 	wire.Machine
-	Link *operator.Link // nil if this computer has no link to the machine
+	Link *localstate.Link // nil if this computer has no link to the machine
 }
 
 // Namesakes returns all machines with the given name, except the one with the given ID. If the lookup fails,
 // Namesakes returns nil rather than an error, because the caller's command has already succeeded.
-func Namesakes(ctx context.Context, client *planeclient.Client, links []operator.Link, id, name string) (all []Namesake) {
+func Namesakes(ctx context.Context, client *planeclient.Client, links []localstate.Link, id, name string) (all []Namesake) {
 	if name == "" {
 		return nil
 	}
@@ -34,7 +34,7 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []operator
 			continue
 		}
 		n := Namesake{Machine: m}
-		if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == m.ID }); i >= 0 {
+		if i := slices.IndexFunc(links, func(l localstate.Link) bool { return l.Machine == m.ID }); i >= 0 {
 			n.Link = &links[i]
 		}
 		all = append(all, n)
@@ -52,17 +52,17 @@ func (n Namesake) String() string {
 	if n.Link != nil {
 		where += "at " + n.Link.Host + ", "
 	}
-	return view.Clean(fmt.Sprintf("%s is also named %s (%sowner %s, %s)", n.ID, n.Name, where, n.Owner, n.Presence))
+	return phrase.Clean(fmt.Sprintf("%s is also named %s (%sowner %s, %s)", n.ID, n.Name, where, n.Owner, n.Presence))
 }
 
 // Advice describes the machine, and says how to make the name unique.
 func (n Namesake) Advice() string {
-	return fmt.Sprintf("%s; refer to the machines by ID, or rename one with fleet rename; if %[2]s no longer exists, run: fleet delete %[2]s", n, view.Clean(n.ID))
+	return fmt.Sprintf("%s; refer to the machines by ID, or rename one with fleet rename; if %[2]s no longer exists, run: fleet delete %[2]s", n, phrase.Clean(n.ID))
 }
 
 // KnownLinks loads this computer's SSH links for Namesakes. Errors are ignored, because the links are optional.
 // They add detail to a warning and help to recognize a reinstall.
-func KnownLinks(p *operator.Plane) []operator.Link {
+func KnownLinks(p *localstate.Plane) []localstate.Link {
 	links, _ := p.Links().All()
 	return links
 }

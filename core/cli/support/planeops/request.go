@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // AnswerWait is the default timeout for a machine to answer a request.
@@ -24,8 +24,8 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {
 		return err
 	}
-	name := view.MachineName(m.Name, m.ID)
-	return fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for this request", name, view.Clean(m.Agent.Version)).
+	name := phrase.MachineName(m.Name, m.ID)
+	return fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for this request", name, phrase.Clean(m.Agent.Version)).
 		WithHint("fleet update %s", command.Quote(name))
 }
 
@@ -33,7 +33,7 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 func WhenAnswered(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "the agent is " + view.Clean(view.LifecycleWords(m.Lifecycle)) + " and will answer when it runs again"
+		return "the agent is " + phrase.Clean(phrase.LifecycleWords(m.Lifecycle)) + " and will answer when it runs again"
 	case m.Presence != wire.Present:
 		return "the machine has not checked in recently and will answer when it reaches the plane"
 	}

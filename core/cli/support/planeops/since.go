@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/text/localtime"
+	"fleet.example/fleet/core/text/parsetime"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/span"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // ParseSince returns the past time that the value of --since names, as a duration before now or in RFC 3339. It returns
@@ -15,7 +15,7 @@ import (
 func ParseSince(value string, now time.Time) (time.Time, error) {
 	since, err := ParseTime("--since", value, now)
 	if err == nil && since.After(now) {
-		err = fault.Usagef("--since: %s is in the future", view.Clean(value))
+		err = fault.Usagef("--since: %s is in the future", phrase.Clean(value))
 	}
 	return since, err
 }
@@ -28,9 +28,9 @@ func ParseTime(flag, text string, now time.Time) (time.Time, error) {
 	if d, err := span.Parse(text); err == nil {
 		return now.Add(-d), nil
 	}
-	t, err := localtime.Parse(text, time.Local)
-	if errors.Is(err, localtime.ErrForm) {
-		return time.Time{}, fault.Usagef("%s: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", flag, view.Clean(text))
+	t, err := parsetime.Parse(text, time.Local)
+	if errors.Is(err, parsetime.ErrForm) {
+		return time.Time{}, fault.Usagef("%s: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", flag, phrase.Clean(text))
 	}
 	if err != nil {
 		return time.Time{}, fault.Usagef("%s: %w", flag, err)

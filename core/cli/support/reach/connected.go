@@ -9,15 +9,15 @@ import (
 	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // IfConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already
 // connected to the machine.
 func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(*agentclient.Client)) {
-	link, found, _ := operator.FindLink(StoredLinks(c), machine, true)
+	link, found, _ := localstate.FindLink(StoredLinks(c), machine, true)
 	o, err := mux.OptionsOf(c)
 	if !found || err != nil || o.Private {
 		return
@@ -33,7 +33,7 @@ func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(
 	}) {
 		return
 	}
-	s := &server{resolver: operator.SSHResolver, host: host}
+	s := &server{resolver: localstate.SSHResolver, host: host}
 	t, err := s.link(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return
@@ -49,7 +49,7 @@ func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(
 type withoutRoute struct{ Connector }
 
 // StoredLinks returns the links of the current plane, or nil if they cannot be read.
-func StoredLinks(c *factory.Call) []operator.Link {
+func StoredLinks(c *factory.Call) []localstate.Link {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil

@@ -16,14 +16,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
-	s := &server{resolver: operator.SSHResolver}
+	s := &server{resolver: localstate.SSHResolver}
 	return Reach{Find: fanout.Linked, Open: s.link, OpenMeeting: s.meet}
 }
 
@@ -219,7 +219,7 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 }
 
 // adviseReinstall gives the command with which a reinstalled host keeps its machine's name and labels.
-func adviseReinstall(err error, l operator.Link) error {
+func adviseReinstall(err error, l localstate.Link) error {
 	words := []string{"fleet", "install", l.Machine, "--replace"}
 	if l.Name != "" {
 		words = append(words, "--name", l.Name)
@@ -340,7 +340,7 @@ func (t *linked) Close() error {
 // that the mux has open. p is the client's SSH environment.
 func ForClient(b Behalf, p sshconfig.Person) Reach {
 	s := &server{behalf: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
-		r := operator.SSHResolver(getenv)
+		r := localstate.SSHResolver(getenv)
 		r.Person = &p
 		return r
 	}}

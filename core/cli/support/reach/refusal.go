@@ -6,11 +6,11 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // noteOutcome records what a request has shown about a link.
-func noteOutcome(c *factory.Call, p *operator.Plane, l operator.Link, err error) {
+func noteOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err error) {
 	if err == nil {
 		p.Links().ForgetRefusal(l)
 		return

@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Variables holds the flags that set the environment of a process on a machine.
@@ -63,5 +63,5 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 // isVariableLine reports whether a value of --env-file is a K=V line and not a path.
 func isVariableLine(c *command.Call, value string) bool {
 	key, _, assigns := strings.Cut(value, "=")
-	return assigns && !strings.Contains(key, "/") && !operator.Exists(c.File(value))
+	return assigns && !strings.Contains(key, "/") && !localstate.Exists(c.File(value))
 }

@@ -17,10 +17,10 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // CatchUp holds the flags of a command that adds machines to releases, and collects those machines.
@@ -177,14 +177,14 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		case s.Error != nil:
 			noteError(c, "fleet: "+s.Release, *s.Error)
 		case len(s.Cancelled) > 0 && how.DryRun:
-			c.Notef("would cancel the waiting orders of %s that no longer apply to %s", s.Release, view.Names(s.Cancelled))
+			c.Notef("would cancel the waiting orders of %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
 		case len(s.Cancelled) > 0:
-			c.Notef("cancelled the waiting orders of %s that no longer apply to %s", s.Release, view.Names(s.Cancelled))
+			c.Notef("cancelled the waiting orders of %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
 		case len(s.Machines) == 0:
 		case how.DryRun:
-			c.Notef("would leave %s for %s", what, view.Names(s.Machines))
+			c.Notef("would leave %s for %s", what, phrase.Names(s.Machines))
 		default:
-			c.Notef("left %s for %s, until %s (batch %s)", what, view.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), view.Clean(s.Batch))
+			c.Notef("left %s for %s, until %s (batch %s)", what, phrase.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), phrase.Clean(s.Batch))
 		}
 		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m planner.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
 		for len(missed) > 0 {
@@ -197,7 +197,7 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 				}
 				return same
 			})
-			noteError(c, "fleet: "+what+": "+view.Names(names), why)
+			noteError(c, "fleet: "+what+": "+phrase.Names(names), why)
 		}
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/planner"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Show prints a plan and its warnings on standard error. With --json, it prints only the warnings.
@@ -90,7 +90,7 @@ func Foretell(plan *release.Plan) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	return fault.New(fault.Partial, "partial", "%s would get no order", view.Count(len(failed), "machine", "machines")).
+	return fault.New(fault.Partial, "partial", "%s would get no order", phrase.Count(len(failed), "machine", "machines")).
 		WithSteps(fault.Of(failed[0].Err).Steps()...)
 }
 

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -67,7 +67,7 @@ func conclude(ctx context.Context, c *command.Call, book *release.Book, sent rel
 }
 
 // ListIfAny is release.ListIfAny for a command that has no client for orders.
-func ListIfAny(ctx context.Context, c *factory.Call, p *operator.Plane) ([]planner.Summary, error) {
+func ListIfAny(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]planner.Summary, error) {
 	if !p.Team().Mode().HasChain() {
 		return nil, nil
 	}

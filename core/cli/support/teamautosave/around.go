@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -56,7 +56,7 @@ func Around(ctx context.Context, call *command.Call, run func(context.Context) e
 }
 
 // saveAfterCommand opens the plane again, because the command may have moved it to another URL or given it a new login.
-func saveAfterCommand(ctx context.Context, c *factory.Call, changed *operator.Plane) error {
+func saveAfterCommand(ctx context.Context, c *factory.Call, changed *localstate.Plane) error {
 	if changes, err := changed.Changes().All(); err == nil && len(changes) == 0 {
 		return nil
 	}
@@ -86,21 +86,21 @@ func saveAfterCommand(ctx context.Context, c *factory.Call, changed *operator.Pl
 
 // isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
 // cannot sign entries, and the first member who sees these keys records them.
-func isLearnedByJob(c *factory.Call, p *operator.Plane) bool {
+func isLearnedByJob(c *factory.Call, p *localstate.Plane) bool {
 	isJob := c.Factory.Identity.HasToken() || p.Login().HasLimitedKey()
 	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
 }
 
 // isOnlyLearned reports whether the noted changes are only keys and addresses of machines.
-func isOnlyLearned(p *operator.Plane) bool {
+func isOnlyLearned(p *localstate.Plane) bool {
 	changes, err := p.Changes().All()
-	isChosen := func(change operator.TeamChange) bool {
-		return change.Kind != operator.ChangeKey && change.Kind != operator.ChangeAddress
+	isChosen := func(change localstate.TeamChange) bool {
+		return change.Kind != localstate.ChangeKey && change.Kind != localstate.ChangeAddress
 	}
 	return err == nil && !slices.ContainsFunc(changes, isChosen)
 }
 
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
-func SaveNow(ctx context.Context, c *factory.Call, p *operator.Plane) error {
+func SaveNow(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	return saveAfterCommand(ctx, c, p)
 }

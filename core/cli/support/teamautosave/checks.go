@@ -7,11 +7,11 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Plane returns the current plane. It fails if that has no team.
-func Plane(c *factory.Call) (*operator.Plane, error) {
+func Plane(c *factory.Call) (*localstate.Plane, error) {
 	p, err := c.Factory.Plane()
 	if err == nil && p.Team() == nil {
 		err = errNoTeam(p)
@@ -19,7 +19,7 @@ func Plane(c *factory.Call) (*operator.Plane, error) {
 	return p, err
 }
 
-func errNoTeam(p *operator.Plane) error {
+func errNoTeam(p *localstate.Plane) error {
 	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
 		WithSteps(
 			remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
@@ -29,7 +29,7 @@ func errNoTeam(p *operator.Plane) error {
 }
 
 // CheckMaySeal returns an error if the team's depot or a machine has a list that this computer lacks.
-func CheckMaySeal(ctx context.Context, c *factory.Call, p *operator.Plane, client *planeclient.Client) error {
+func CheckMaySeal(ctx context.Context, c *factory.Call, p *localstate.Plane, client *planeclient.Client) error {
 	settings := p.Team().Settings
 	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
 		return p.Lists().CheckLatestOfTeam(ctx, client, nil)

@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // OfferLabels asks a person whether to sign the labels that machines have only at the plane. Nothing else makes the
 // plane's word a signed label (R48), so a command that may not ask only warns.
-func OfferLabels(ctx context.Context, c *command.Call, p *operator.Plane, disputes []team.LabelDispute, mayAsk bool) error {
+func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disputes []team.LabelDispute, mayAsk bool) error {
 	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.Unsigned()) == 0 })
 	if len(disputes) == 0 {
 		return nil
@@ -24,7 +24,7 @@ func OfferLabels(ctx context.Context, c *command.Call, p *operator.Plane, disput
 	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
 	c.Notef("fleet: a team selects machines by their signed labels, and only the plane has these:")
 	for _, d := range disputes {
-		c.Notef("  %s  %s", d.Name, view.Pairs(d.Unsigned()))
+		c.Notef("  %s  %s", d.Name, phrase.Pairs(d.Unsigned()))
 	}
 	var agreed bool
 	var err error

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Screen describes where a table is printed: the stream, its width, and whether it supports color.
@@ -95,7 +95,7 @@ func (t *Grid) Follow(previous *Grid) {
 // Add adds a row, and makes the text of its cells safe to print.
 func (t *Grid) Add(cells ...Cell) {
 	for i := range cells {
-		cells[i].Text = view.Clean(cells[i].Text)
+		cells[i].Text = phrase.Clean(cells[i].Text)
 	}
 	t.Rows = append(t.Rows, cells)
 }

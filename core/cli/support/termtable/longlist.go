@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need
@@ -82,7 +82,7 @@ func (l *LongList[T]) encode(row any) error {
 	if l.json {
 		return l.enc.Encode(machineRow{m, ref})
 	}
-	l.text.Write(view.AppendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
+	l.text.Write(phrase.AppendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
 	return l.text.WriteByte('\n')
 }
 

@@ -5,13 +5,13 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // ShowResult returns a value for fanout.Outcome.Show. It prints a machine's name, and what happened to it.
 func ShowResult(id, name, result string) func(*command.Call) error {
 	return func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", view.MachineName(name, id), result)
+		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(name, id), result)
 		return err
 	}
 }
@@ -28,7 +28,7 @@ func PrintBlockers(w *command.Text, name, host string, all []wire.Blocker) {
 			since = fmt.Sprintf(" (since %s)", x.Since.Shown())
 		}
 		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
-		if remedy := view.RemedyAt(x, name, host); remedy != "" {
+		if remedy := phrase.RemedyAt(x, name, host); remedy != "" {
 			w.Printf("    %s\n", remedy)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/localtime"
+	"fleet.example/fleet/core/text/parsetime"
 	"fleet.example/fleet/core/text/span"
 )
 
@@ -117,8 +117,8 @@ func parseTime(text string, now time.Time) (t time.Time, relative bool, err erro
 	if d, err := span.Parse(text); err == nil {
 		return now.Add(d), true, nil
 	}
-	t, err = localtime.ParseUnique(text, now.Location())
-	if !errors.Is(err, localtime.ErrForm) {
+	t, err = parsetime.ParseUnique(text, now.Location())
+	if !errors.Is(err, parsetime.ErrForm) {
 		return t, false, err
 	}
 	return t, false, fmt.Errorf("%q is neither a duration such as 90s, 12h or 30d, nor a time such as '2027-01-31 22:00' or 2027-01-31T22:00:00Z", text)

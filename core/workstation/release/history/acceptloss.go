@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // Span has the numbers from First to Last, inclusive.
@@ -37,10 +37,10 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 		}
 		line := "The depot has lost " + r.nameOf(g)
 		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Number == g.Number }); len(having) > 0 {
-			line += "; it stays on " + view.Names(NamesOf(having)) + " until the next version"
+			line += "; it stays on " + phrase.Names(NamesOf(having)) + " until the next version"
 		}
 		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Entry == g.Number }); len(having) > 0 {
-			line += "; its files of --each stay on " + view.Names(NamesOf(having))
+			line += "; its files of --each stay on " + phrase.Names(NamesOf(having))
 		}
 		lines = append(lines, line+".")
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -34,12 +34,12 @@ func (r *Release) IsSettingUp(m *Machine) bool {
 // IsFrozen reports whether a label keeps the machine at its version, or without one. The replacement of a frozen machine is
 // frozen from the start.
 func (r *Release) IsFrozen(m *Machine) bool {
-	return standing.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsSettingUp(m))
+	return releasestate.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsSettingUp(m))
 }
 
 func (m *Machine) replacesFrozen() bool {
 	for key := range m.Labels {
-		if strings.HasPrefix(key, standing.FrozenAtPrefix) {
+		if strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
 			return true
 		}
 	}
@@ -51,7 +51,7 @@ func (r *Release) InheritedVersion(m *Machine) string {
 	if !r.IsFrozen(m) || m.Installed(r.Name).Version != "" {
 		return ""
 	}
-	return m.Labels[standing.FrozenAtPrefix+r.Name]
+	return m.Labels[releasestate.FrozenAtPrefix+r.Name]
 }
 
 // FrozenAt returns the good version that a frozen machine has or inherits, or nil.
@@ -60,7 +60,9 @@ func (r *Release) FrozenAt(m *Machine) *Revision {
 		return nil
 	}
 	if name := r.InheritedVersion(m); name != "" {
-		return Find(r.Candidates(), func(v *Revision) bool { return standing.VersionLabel(v.Version) == name && IsGood(v) && v.Selects(m) })
+		return Find(r.Candidates(), func(v *Revision) bool {
+			return releasestate.VersionLabel(v.Version) == name && IsGood(v) && v.Selects(m)
+		})
 	}
 	return r.GoodVersionOn(m)
 }

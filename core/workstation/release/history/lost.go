@@ -9,10 +9,10 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Gap is a revision of a release that somebody knows, and that the depot lacks.
@@ -106,7 +106,7 @@ func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []G
 // openBatch returns a batch with open orders for a version, or "".
 func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 	for _, m := range report.Machines {
-		if o := standing.OrderFor(m.Orders, mark); standing.IsOpen(o) {
+		if o := releasestate.OrderFor(m.Orders, mark); releasestate.IsOpen(o) {
 			return o.Submitter + ":" + o.Batch
 		}
 	}
@@ -191,7 +191,7 @@ func (r *Release) GapError(g Gap) *fault.Error {
 	}
 	if r.hasUnknownKey(g.Number) {
 		return fault.New(fault.Refused, CodeMissing, "%s has a version that was signed at %s, and this computer does not know its key", r.Name, signed).
-			WithSteps(remedy.Fix(view.PullHint)).AddSteps(steps...)
+			WithSteps(remedy.Fix(phrase.PullHint)).AddSteps(steps...)
 	}
 	return fault.New(fault.Refused, CodeMissing, "the depot lacks %s, which %s knows", r.nameOf(g), g.KnownBy).
 		WithSteps(steps...)
@@ -211,7 +211,7 @@ func (r *Release) AskMember(missing error) error {
 			members = append(members, key.Comment)
 		}
 	}
-	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a full member (" + view.Names(members) + ")"))
+	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a full member (" + phrase.Names(members) + ")"))
 }
 
 // NumberToRemember returns the latest known number. A member's computer keeps the number of a lost revision until the loss

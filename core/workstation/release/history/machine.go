@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 )
@@ -80,13 +80,13 @@ func (m *Machine) Installed(release string) wire.MachineRelease {
 
 // OrderFor returns the machine's latest order for a version, or nil.
 func (m *Machine) OrderFor(v *Revision) *wire.OrderRecord {
-	return standing.OrderFor(m.Report.Orders, v.Mark())
+	return releasestate.OrderFor(m.Report.Orders, v.Mark())
 }
 
 // RepeatOf returns the machine's latest order to repeat its installed version. It returns nil if there is no such order, or
 // if that order has succeeded.
 func (m *Machine) RepeatOf(release string) *wire.OrderRecord {
-	return standing.OrderFor(m.Report.Repeats, m.Installed(release).ReleaseMark)
+	return releasestate.OrderFor(m.Report.Repeats, m.Installed(release).ReleaseMark)
 }
 
 // WaitingFor returns the machine's orders of a release that it has not claimed.
@@ -98,7 +98,7 @@ func (m *Machine) WaitingFor(release string) []wire.OrderRecord {
 
 // LacksVersion reports whether the machine has neither this version, nor a later one, nor an open order for it.
 func (m *Machine) LacksVersion(v *Revision) bool {
-	return m.Installed(v.Release).Number < v.Mark().Number && !standing.IsOpen(m.OrderFor(v))
+	return m.Installed(v.Release).Number < v.Mark().Number && !releasestate.IsOpen(m.OrderFor(v))
 }
 
 // MachineNamed returns nil if the team has no such machine.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/history/historytest"
@@ -101,7 +101,7 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 	r := historytest.WithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v4 good role=kiosk",
 		"fix1 good ring=beta", "fix2 good ring=beta", "fix3 good ring=beta")
 	m := r.MachineNamed("pilot")
-	m.Labels[standing.FreezeLabel] = r.Name
+	m.Labels[releasestate.FreezeLabel] = r.Name
 	install := func(v *history.Revision) { m.Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
 	install(r.Revision(1))
 	for _, name := range []string{"fix1", "fix2", "fix3"} {

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Selection says which machines a release is for, now and later. An empty one selects all.
@@ -189,7 +189,7 @@ func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine of the team matches %s", s).
 			WithSteps(
 				remedy.Fix("a release selects by the labels in the team's directory; set them with fleet label"),
-				remedy.Fix(view.PullHint),
+				remedy.Fix(phrase.PullHint),
 			)
 	}
 	return chosen, err
@@ -206,7 +206,7 @@ func (s Selection) checkNames(machines []*Machine) error {
 			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine with the name %q", word).
 				WithSteps(
 					remedy.Fix("a release needs whole names"),
-					remedy.Fix(view.PullHint),
+					remedy.Fix(phrase.PullHint),
 					remedy.Fix("otherwise run", "team", "save", "--all"),
 				)
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -93,7 +93,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 		if !history.IsOrderOf(o, r.Name) || o.Release.Number <= wanted {
 			continue
 		}
-		staysOpen := standing.IsOpen(&o) && *o.Release != bad.Mark()
+		staysOpen := releasestate.IsOpen(&o) && *o.Release != bad.Mark()
 		if mayHaveBegun(o) || staysOpen {
 			return true
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/history/historytest"
 )
@@ -23,7 +23,7 @@ func TestMachineKeepsLostVersion(t *testing.T) { // R53
 			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
 		}
 		for _, m := range plan.Concerned {
-			if m.Machine == pilot && (m.State != standing.Ahead || New(r, Request{}).remedyFor(m) != "") {
+			if m.Machine == pilot && (m.State != releasestate.Ahead || New(r, Request{}).remedyFor(m) != "") {
 				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, New(r, Request{}).remedyFor(m))
 			}
 		}

@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // ChooseAgain returns the selected machines. It returns an error unless each can get the version that it should have.
@@ -35,18 +35,18 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 		}
 		state := stateOf(r, m, a)
 		if state.Lost && !newEntries {
-			return nil, fault.New(fault.Refused, history.CodeMissing, "%s has %s, which the depot has lost", m.DisplayName(), view.Clean(state.Has.String())).
+			return nil, fault.New(fault.Refused, history.CodeMissing, "%s has %s, which the depot has lost", m.DisplayName(), phrase.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again, or return the machine to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {
-			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.DisplayName(), view.Clean(state.Has.String())).
+			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.DisplayName(), phrase.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("to return it to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 		if state.frozen && state.Has.Version == "" && r.FrozenAt(m) == nil {
 			return nil, errFrozenEmpty(r, m)
 		}
 		if state.frozen && state.Has.Version != "" && !state.Lost && state.current() == nil {
-			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), view.Clean(state.Has.String())).
+			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again, and name the machine"))
 		}
 		chosen = append(chosen, state)

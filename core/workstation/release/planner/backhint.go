@@ -6,9 +6,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // BackHint is a fleet release back that works for the machines of one good version.
@@ -20,7 +20,7 @@ type BackHint struct {
 
 // Step returns the rollback as a step. Its text is the prefix, followed by words such as "return k1, k2 from v3 to v2".
 func (h *BackHint) Step(prefix string) remedy.Step {
-	text := fmt.Sprintf("%s return %s from %s to %s", prefix, view.Names(h.Machines), h.From, h.To)
+	text := fmt.Sprintf("%s return %s from %s to %s", prefix, phrase.Names(h.Machines), h.From, h.To)
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
@@ -76,7 +76,7 @@ func typable(r *history.Release, ring history.Selection, machines []*history.Mac
 }
 
 // failsCheck reports whether the check of the version that the machine has runs and fails.
-func (s MachineState) failsCheck() bool { return standing.FailsCheck(s.Has) }
+func (s MachineState) failsCheck() bool { return releasestate.FailsCheck(s.Has) }
 
 // failsAtTarget reports whether the machine has the version that it should have, and fails that version's check.
 func (s MachineState) failsAtTarget() bool {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
@@ -179,7 +179,7 @@ func (tm *team) sync(c command) error {
 	req := Request{Failed: c.has("failed")}
 	if len(c.words) > 0 {
 		req.Only = map[string]bool{c.words[0]: true}
-		req.ChangedLabels = []string{standing.FreezeLabel, standing.WindowLabel}
+		req.ChangedLabels = []string{releasestate.FreezeLabel, releasestate.WindowLabel}
 	}
 	if c.has("kept") {
 		req.Kept = map[int64]bool{tm.revision(c.flags["kept"]).Number: true}

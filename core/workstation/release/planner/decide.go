@@ -3,7 +3,7 @@ package planner
 import (
 	"cmp"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -28,7 +28,7 @@ func (req Request) Concerns(m *history.Machine) bool { return req.Only == nil ||
 
 // mayOrder is false for a machine that has failed, unless the person asks. Otherwise cron would repeat a failure for ever.
 func (req Request) mayOrder(m MachineState) bool {
-	return m.State != standing.Failed || req.Failed || req.Again != nil
+	return m.State != releasestate.Failed || req.Failed || req.Again != nil
 }
 
 // Planner decides for the machines of one release. Its methods change nothing.
@@ -129,7 +129,7 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 // freeze, so the signed version must say so too.
 func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	o := m.OrderFor(m.Latest)
-	if !m.frozen || !standing.IsOutdated(o) {
+	if !m.frozen || !releasestate.IsOutdated(o) {
 		return nil
 	}
 	v := p.r.RevisionOf(*o)
@@ -149,7 +149,7 @@ func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	if !isBehind || !m.Report.Rings {
 		return nil
 	}
-	hasWindow := m.Labels[standing.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
+	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
 	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
 	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
 	waitsForHealth := p.unhealthy[m.Target.Mark().Number] && !isNamed
@@ -177,9 +177,9 @@ func checkInstallable(r *history.Release, v *history.Revision) error {
 // decideRepair says which order a machine needs for the version that it already has.
 func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Action, Reason) {
 	lastRepair := m.RepeatOf(p.r.Name)
-	mayRepair := !standing.IsOpen(lastRepair) && !standing.HasFailed(lastRepair)
+	mayRepair := !releasestate.IsOpen(lastRepair) && !releasestate.HasFailed(lastRepair)
 	switch {
-	case p.Again != nil, p.Failed && standing.HasFailed(lastRepair):
+	case p.Again != nil, p.Failed && releasestate.HasFailed(lastRepair):
 		return Installs, Asked
 	case mayRepair && lacksEntry(p.r, m.Machine): // only the deploy script can install a new secret
 		return Installs, ReplacedEntry

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -62,7 +62,7 @@ func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {
 	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no such good version for it", m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
 		WithSteps(
 			remedy.Fix("publish a version with fleet run --release, and name the machine"),
-			remedy.Fix("or end the freeze", "label", m.DisplayName(), standing.FreezeLabel+"-"),
+			remedy.Fix("or end the freeze", "label", m.DisplayName(), releasestate.FreezeLabel+"-"),
 		)
 }
 

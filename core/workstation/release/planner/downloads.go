@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 const (
@@ -94,7 +94,7 @@ func WholeDownloadNotes(size int64, useful []string, machines []Holding) (notes 
 	}
 	for _, why := range slices.Sorted(maps.Keys(names)) {
 		notes = append(notes, fmt.Sprintf("%s the whole version (%s before compression), because %s: %s",
-			view.Count(len(names[why]), "machine downloads", "machines download"), view.DecimalSize(size), why, nameset.Text(names[why], 5)))
+			phrase.Count(len(names[why]), "machine downloads", "machines download"), phrase.DecimalSize(size), why, nameset.Text(names[why], 5)))
 	}
 	return notes
 }

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // EntryChanges has the names of the entries that a command replaces.
@@ -125,7 +125,7 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 	for _, names := range selection {
 		again = append(again, "--again", names)
 	}
-	return nil, fault.New(fault.Refused, CodeDiffers, "the version has other entries for %s", view.Names(changed)).
+	return nil, fault.New(fault.Refused, CodeDiffers, "the version has other entries for %s", phrase.Names(changed)).
 		WithSteps(
 			remedy.Fix("to replace them first", again...).Then(sync...),
 			remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),

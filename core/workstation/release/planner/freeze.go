@@ -8,12 +8,12 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // A frozen machine changes its version only by a command that names it. Versions still select the machine, so it stays in the
@@ -71,7 +71,7 @@ func (d *Delivery) HasLabelWindow(r *history.Release, m *history.Machine) bool {
 }
 
 func (d *Delivery) followsLabel(r *history.Release, m *history.Machine) bool {
-	return d.HasLabelWindow(r, m) && m.Labels[standing.WindowLabel] != ""
+	return d.HasLabelWindow(r, m) && m.Labels[releasestate.WindowLabel] != ""
 }
 
 // VersionWindow returns the window of the work, unless the labels of all machines outrank it.
@@ -93,7 +93,7 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 		notes = append(notes, fmt.Sprintf("the orders of %s wait for its window %s", d.Version.Mark(), kept)+advice)
 	}
 	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return d.followsLabel(r, m) }) {
-		notes = append(notes, "machines change their version only in their "+standing.WindowLabel+advice)
+		notes = append(notes, "machines change their version only in their "+releasestate.WindowLabel+advice)
 	}
 	return notes, nil
 }
@@ -108,17 +108,17 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("warning: %s overrides the freeze of %s", mark, frozen))
 	}
 	exempt := names(func(m *history.Machine) bool {
-		passesFreeze := standing.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
-		return d.ChangesVersion() && r.IsSettingUp(m) && (passesFreeze || m.Labels[standing.WindowLabel] != "")
+		passesFreeze := releasestate.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
+		return d.ChangesVersion() && r.IsSettingUp(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
 	})
 	if exempt != "" {
 		p.Warnings = append(p.Warnings, "no label delays the first set-up of "+exempt)
 	}
 	overridden := names(func(m *history.Machine) bool {
-		return d.WindowChosen && d.HasLabelWindow(r, m) && standing.OverridesWindow(m.Labels, d.Content.Work.Window)
+		return d.WindowChosen && d.HasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
 	})
 	if overridden != "" {
-		p.AddDoubt(fmt.Sprintf("--window overrides %s of %s", standing.WindowLabel, overridden))
+		p.AddDoubt(fmt.Sprintf("--window overrides %s of %s", releasestate.WindowLabel, overridden))
 	}
 	if !d.ChangesVersion() || !unhealthyEverywhere(r)[mark.Number] {
 		return
@@ -132,16 +132,16 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 
 // FrozenEffect describes a machine that a freeze keeps from its order.
 func FrozenEffect(m *history.Machine, release string) Effect {
-	version := cmp.Or(m.Installed(release).Version, m.Labels[standing.FrozenAtPrefix+release], "no version")
+	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], "no version")
 	return Effect{Action: Skipped, Reason: "frozen at " + version}
 }
 
 // errAllFrozen returns the error for a version that no machine could prove.
 func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
-	return fault.New(fault.Refused, "frozen", "%s is not published, because all its machines are frozen: %s", v.Mark(), view.Names(history.NamesOf(machines))).
+	return fault.New(fault.Refused, "frozen", "%s is not published, because all its machines are frozen: %s", v.Mark(), phrase.Names(history.NamesOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, name the machines"),
-			remedy.Fix("to end the freeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{standing.FreezeLabel + "-"})...),
+			remedy.Fix("to end the freeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
 		)
 }
 
@@ -162,7 +162,7 @@ func pin(r *history.Release, m *history.Machine, a history.Assignment) history.A
 
 // ShownState returns the state for fleet release ls.
 func (s MachineState) ShownState() string {
-	lacksEntry := s.State == standing.Behind && s.current() != nil
+	lacksEntry := s.State == releasestate.Behind && s.current() != nil
 	if !s.frozen || s.Lacks || lacksEntry {
 		return s.State
 	}
@@ -209,7 +209,7 @@ func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.St
 		names[c] = append(names[c], m.DisplayName())
 	}
 	for _, c := range changes {
-		text := fmt.Sprintf("%s stays on %s until the next version; for the version of the others", c.from.Mark(), view.Names(names[c]))
+		text := fmt.Sprintf("%s stays on %s until the next version; for the version of the others", c.from.Mark(), phrase.Names(names[c]))
 		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.Fold(names[c]), []string{"--to", c.to.Version})...))
 	}
 	return steps

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -18,7 +18,7 @@ func unhealthyEverywhere(r *history.Release) map[int64]bool {
 	for _, m := range r.Machines {
 		has := m.Installed(r.Name)
 		if soFar, seen := fails[has.Number]; !m.IsRetired() && (soFar || !seen) {
-			fails[has.Number] = standing.FailsCheck(has)
+			fails[has.Number] = releasestate.FailsCheck(has)
 		}
 	}
 	return fails

@@ -5,9 +5,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // This file is about the machines that keep a version or an entry after a member has accepted its loss.
@@ -30,9 +30,9 @@ func keepersOfLost(r *history.Release) []*history.Machine {
 // describeKeeper describes a machine of keepersOfLost.
 func describeKeeper(r *history.Release, m *history.Machine) MachineSummary {
 	s := MachineState{Machine: m, Has: m.Installed(r.Name), Lost: true}
-	s.State = standing.Ahead
+	s.State = releasestate.Ahead
 	if s.Has.Unhealthy || s.Has.CheckStopped {
-		s.State = standing.Unhealthy
+		s.State = releasestate.Unhealthy
 	}
 	return s.describe()
 }
@@ -43,7 +43,7 @@ func CheckNotAllLost(r *history.Release) error {
 	if r.Exists() || len(keepers) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost all versions of %s, which stays on %s", r.Name, view.Names(history.NamesOf(keepers))).
+	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost all versions of %s, which stays on %s", r.Name, phrase.Names(history.NamesOf(keepers))).
 		WithSteps(
 			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had such files"),
 			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
@@ -72,7 +72,7 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 	if len(needing) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost the files of --each that %s has on %s", r.Name, view.Names(history.NamesOf(needing))).
+	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost the files of --each that %s has on %s", r.Name, phrase.Names(history.NamesOf(needing))).
 		WithSteps(remedy.Fix("publish this version with --each and the directory that has them"))
 }
 
@@ -100,7 +100,7 @@ func mayLackPromotion(r *history.Release, m MachineState) bool {
 // lostVersionOf returns a placeholder for a machine's lost version, from which a rollback can start.
 func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
 	has := m.Installed(r.Name)
-	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: view.Clean(has.Version)}}
+	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Clean(has.Version)}}
 }
 
 // hasLostBack reports whether the depot has lost the rollback that took a machine away from its target. target can be nil.
@@ -126,7 +126,7 @@ func findLostBack(r *history.Release, machines []MachineState) *LostBack {
 	var from *history.Revision
 	var names []string
 	for _, m := range machines {
-		if hasLostBack(r, m.Machine, m.Target) && !standing.IsOpen(m.Order) && (from == nil || from == m.Target) {
+		if hasLostBack(r, m.Machine, m.Target) && !releasestate.IsOpen(m.Order) && (from == nil || from == m.Target) {
 			from = m.Target
 			names = append(names, m.DisplayName())
 		}
@@ -161,7 +161,7 @@ func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHin
 	if back == nil || back.To == has.Version {
 		return nil
 	}
-	back.From = view.Clean(has.Version)
+	back.From = phrase.Clean(has.Version)
 	return back
 }
 
@@ -179,11 +179,11 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 			continue
 		}
 		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
-		first := remedy.Fix("to replace the lost version, publish a new version for " + view.Names(history.NamesOf(same)))
+		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.Names(history.NamesOf(same)))
 		if back := hintBackFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
-		return fault.Usagef("%s has %s, which the depot has lost, so name the machines that go back", m.DisplayName(), view.Clean(has.String())).
+		return fault.Usagef("%s has %s, which the depot has lost, so name the machines that go back", m.DisplayName(), phrase.Clean(has.String())).
 			WithSteps(first, rollbackStep(r, rollback.From))
 	}
 	return nil
@@ -193,7 +193,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
 	for _, m := range keepersOfLost(r) {
 		if slices.Contains(machines, m) {
-			return fault.New(fault.Refused, history.CodeMissing, "the depot has lost %s, and has no other version for %s", view.Clean(m.Installed(r.Name).String()), m.DisplayName()).
+			return fault.New(fault.Refused, history.CodeMissing, "the depot has lost %s, and has no other version for %s", phrase.Clean(m.Installed(r.Name).String()), m.DisplayName()).
 				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
 		}
 	}

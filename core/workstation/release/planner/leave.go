@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -53,7 +53,7 @@ func (p *Planner) mustForget(m *history.Machine) bool {
 	}
 	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
 		removes := history.IsOrderOf(o, p.r.Name) && o.Release.Removes()
-		return removes && (standing.IsOpen(&o) || (standing.HasFailed(&o) && !p.Failed))
+		return removes && (releasestate.IsOpen(&o) || (releasestate.HasFailed(&o) && !p.Failed))
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -78,17 +78,17 @@ type Counts struct {
 
 func (c *Counts) add(state string) {
 	switch state {
-	case standing.Current:
+	case releasestate.Current:
 		c.Current++
-	case standing.Behind:
+	case releasestate.Behind:
 		c.Behind++
-	case standing.Failed:
+	case releasestate.Failed:
 		c.Failed++
-	case standing.Unhealthy:
+	case releasestate.Unhealthy:
 		c.Unhealthy++
-	case standing.Ahead:
+	case releasestate.Ahead:
 		c.Ahead++
-	case standing.Frozen:
+	case releasestate.Frozen:
 		c.Frozen++
 	}
 }
@@ -98,7 +98,7 @@ type MachineSummary struct {
 	ID       string `json:"id"`
 	Name     string `json:"name"`
 	Presence string `json:"presence"`
-	State    string `json:"state"`   // see package standing
+	State    string `json:"state"`   // see package releasestate
 	Version  string `json:"version"` // empty if it has none
 	Target   string `json:"target"`  // the version that it should have; empty if no good version selects it
 	// Order is the ID of the order that is on its way or has failed. Why describes it for a person.
@@ -138,7 +138,7 @@ const (
 // Lacking returns the names of the machines that are behind a good version, with no order on its way.
 func (s Summary) Lacking() (names []string) {
 	for _, m := range s.Machines {
-		if m.Target != "" && m.State == standing.Behind && !m.OnItsWay {
+		if m.Target != "" && m.State == releasestate.Behind && !m.OnItsWay {
 			names = append(names, m.Name)
 		}
 	}
@@ -216,20 +216,20 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 				backHints[ring] = hintBack(r, ring)
 			}
 			described.Back = backHints[ring]
-		} else if m.Lost && m.State == standing.Unhealthy {
+		} else if m.Lost && m.State == releasestate.Unhealthy {
 			described.Back = hintBackFromLost(r, m.Machine)
 		}
 		sum.Machines = append(sum.Machines, described)
 	}
 	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
 		sum.BackArgs = rollbackArgs(r, sum.Machines[i].Name)
-		if sum.BackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == standing.Failed {
+		if sum.BackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == releasestate.Failed {
 			sum.BackArgs = []string{r.Name} // one command for all machines of the bad version
 		}
 	}
 	for _, v := range r.Candidates() {
 		if counts[v] != nil {
-			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return standing.IsOpen(m.OrderFor(v)) })
+			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return releasestate.IsOpen(m.OrderFor(v)) })
 			sum.Rings = append(sum.Rings, Ring{*describeVersion(r, v), *counts[v], awaited})
 			err := r.CheckUsable(v)
 			code := fault.CodeOf(err)
@@ -253,7 +253,7 @@ func (p *Planner) remedyFor(m MachineState) string {
 	decisions := p.Decide(m.Machine)
 	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // Summary.Outdated has the machines that first lose an order
 	switch {
-	case !getsOrder && (standing.IsOpen(m.Order) || m.ShownState() == standing.Frozen):
+	case !getsOrder && (releasestate.IsOpen(m.Order) || m.ShownState() == releasestate.Frozen):
 		return ""
 	case hasLostEntry(r, m):
 		return RemedyEach
@@ -261,13 +261,13 @@ func (p *Planner) remedyFor(m MachineState) string {
 		return RemedySync
 	case len(p.withFailed().ordersFor(m)) > 0:
 		return RemedyFailed
-	case m.State == standing.Current, m.State == standing.Behind, m.Target == nil, m.Lost && m.State != standing.Failed:
+	case m.State == releasestate.Current, m.State == releasestate.Behind, m.Target == nil, m.Lost && m.State != releasestate.Failed:
 		return ""
-	case m.State == standing.Ahead && m.Has.Version == m.Target.Version: // a former pilot that has gone back
+	case m.State == releasestate.Ahead && m.Has.Version == m.Target.Version: // a former pilot that has gone back
 		return ""
-	case m.State == standing.Unhealthy && r.HasRings && m.Report.Rings:
+	case m.State == releasestate.Unhealthy && r.HasRings && m.Report.Rings:
 		return RemedyAgain
-	case m.State == standing.Unhealthy:
+	case m.State == releasestate.Unhealthy:
 		return ""
 	}
 	return RemedyBack
@@ -285,14 +285,14 @@ func rollbackArgs(r *history.Release, machine string) []string {
 }
 
 func (s MachineState) describe() MachineSummary {
-	sum := MachineSummary{ID: s.ID, Name: s.DisplayName(), Presence: s.Report.Presence, State: s.ShownState(), Version: s.Has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
+	sum := MachineSummary{ID: s.ID, Name: s.DisplayName(), Presence: s.Report.Presence, State: s.ShownState(), Version: s.Has.Version, OnItsWay: releasestate.IsOpen(s.Order), Why: s.why()}
 	sum.Lost = s.Lost
 	sum.FailsCheck = s.failsCheck()
 	next := s.Order
-	if repair := s.RepeatOf(s.Has.Name); standing.IsOpen(repair) {
+	if repair := s.RepeatOf(s.Has.Name); releasestate.IsOpen(repair) {
 		next = repair
 	}
-	if standing.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
+	if releasestate.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
 		sum.Windowed = next
 	}
 	sum.CheckStopped = s.Has.CheckStopped

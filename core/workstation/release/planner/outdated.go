@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -46,7 +46,7 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 func (p *Planner) countsAsOutdated(o wire.OrderRecord) bool {
 	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.Basis == nil
 	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
-	return (lacksReason && slices.Contains(p.ChangedLabels, standing.FreezeLabel)) || (neverRan && p.hasOtherAuthor(o))
+	return (lacksReason && slices.Contains(p.ChangedLabels, releasestate.FreezeLabel)) || (neverRan && p.hasOtherAuthor(o))
 }
 
 // isHotfix reports whether a person has left an order in spite of the machine's freeze. v can be nil.
@@ -75,15 +75,15 @@ func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
 
 // hasOtherWindow reports whether the machine's label has changed the window that an order should have. v can be nil.
 func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *history.Revision) bool {
-	label := m.Labels[standing.WindowLabel]
-	hasChanged := slices.Contains(p.ChangedLabels, standing.WindowLabel)
+	label := m.Labels[releasestate.WindowLabel]
+	hasChanged := slices.Contains(p.ChangedLabels, releasestate.WindowLabel)
 	wasTyped := v == nil || v.IsRollback() || o.ID != o.Batch // only a rollback or a retry keeps --window out of its version
 	if o.Basis != nil {
 		hasChanged = o.Basis.WindowLabel != label
 		wasTyped = v == nil || o.Basis.OwnWindow
 	}
 	if label != "" {
-		return hasChanged && standing.OverridesWindow(m.Labels, o.Window)
+		return hasChanged && releasestate.OverridesWindow(m.Labels, o.Window)
 	}
 	return hasChanged && !wasTyped && o.Window != v.Content.Work.Window
 }
@@ -103,7 +103,7 @@ func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasi
 		Urgent:      d.isUrgent(m),
 		Hotfix:      d.breaksFreeze(r, m),
 		SetUp:       r.IsSettingUp(m),
-		WindowLabel: m.Labels[standing.WindowLabel],
+		WindowLabel: m.Labels[releasestate.WindowLabel],
 		OwnWindow:   d.WindowChosen,
 		Author:      history.SignerTag(d.Version.AuthorKey()),
 	}
@@ -124,7 +124,7 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 	if other == nil {
 		return false
 	}
-	labels := []string{standing.FreezeLabel, standing.WindowLabel, p.Moves[m.ID].Left}
+	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].Left}
 	for _, o := range m.WaitingFor(p.r.Name) {
 		if o.Basis != nil {
 			labels = append(labels, o.Basis.EntryLabel)

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -127,7 +127,7 @@ func (p *Preview) AddOthers(r *history.Release) {
 
 func (p *Preview) unchanged(m *history.Machine) Effect {
 	for _, o := range m.Report.Orders {
-		if history.IsOrderOf(o, p.Version.Name) && standing.IsOpen(&o) {
+		if history.IsOrderOf(o, p.Version.Name) && releasestate.IsOpen(&o) {
 			return Effect{Action: Unchanged, Reason: "already has an order for " + cmp.Or(o.Release.Version, "the removal")}
 		}
 	}

@@ -8,12 +8,12 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Promotion adds a selection to a good version.
@@ -75,7 +75,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	selected := history.Filter(r.Machines, r.WithinReach(v, matches))
 	for _, other := range r.Candidates() {
 		waits := func(m *history.Machine) bool {
-			return standing.IsOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
+			return releasestate.IsOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
 		}
 		if other.Base == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
 			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is under way", v.Mark()).
@@ -109,7 +109,7 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 	}
 	for _, v := range all {
 		if len(names[v]) > 0 {
-			rings = append(rings, v.Version+" on "+view.Names(nameset.Fold(names[v])))
+			rings = append(rings, v.Version+" on "+phrase.Names(nameset.Fold(names[v])))
 		}
 	}
 	return rings
@@ -129,9 +129,9 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 		return nil, err
 	}
 	if len(failing) < len(pilots) {
-		return []string{fmt.Sprintf("the health check of %s fails on %s", v.Mark(), view.Names(failing))}, nil
+		return []string{fmt.Sprintf("the health check of %s fails on %s", v.Mark(), phrase.Names(failing))}, nil
 	}
-	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), view.Names(failing)).
+	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), phrase.Names(failing)).
 		WithSteps(
 			remedy.Look("to see what to do", "overview"),
 			remedy.Fix("if the version is not the cause, fix the machine, or publish the version for all with fleet run --release"),

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -101,7 +101,7 @@ func (ref *referee) checkSecret(m *history.Machine, o wire.OrderRecord) {
 
 func (ref *referee) checkFreeze(m *history.Machine, o wire.OrderRecord) {
 	has := m.Installed("till").Number
-	if has != o.Release.Number && m.Labels[standing.FreezeLabel] != "" && !ref.named[m.Name+o.Release.Version] {
+	if has != o.Release.Number && m.Labels[releasestate.FreezeLabel] != "" && !ref.named[m.Name+o.Release.Version] {
 		ref.failf("the frozen machine %s gets %s", m.Name, o.Release)
 	}
 }
@@ -118,8 +118,8 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 		}
 	}
 	if strings.Contains(ref.story[len(ref.story)-1], "--window") {
-		ref.typedOver[m.ID+o.ID] = m.Labels[standing.WindowLabel]
-		if m.Labels[standing.WindowLabel] != "" && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
+		ref.typedOver[m.ID+o.ID] = m.Labels[releasestate.WindowLabel]
+		if m.Labels[releasestate.WindowLabel] != "" && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
 			ref.failf("the window of %s is overridden in silence", m.Name)
 		}
 	}
@@ -133,8 +133,8 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 }
 
 func (ref *referee) checkWindow(m *history.Machine, o wire.OrderRecord) {
-	label := m.Labels[standing.WindowLabel]
-	want, _ := standing.Window(m.Labels)
+	label := m.Labels[releasestate.WindowLabel]
+	want, _ := releasestate.Window(m.Labels)
 	if m.Installed("till").Number == o.Release.Number || ref.typedOver[m.ID+o.ID] == label {
 		want = ""
 	}

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Publication is what a person asks of fleet run --release, apart from the work.
@@ -36,7 +36,7 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	for _, m := range dropped {
 		plan.Add(m, Outcome{Effect: Effect{Action: Leaves, Reason: "once " + draft.Version + " is good"}, Outside: true})
 	}
-	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines leave %s: %s", draft.Version, r.Name, view.Names(history.NamesOf(dropped))))
+	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines leave %s: %s", draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
 	if !draft.Only {
 		plan.Warnings = append(plan.Warnings, "for versions that let the other machines stay, an administrator first runs: fleet team upgrade")
 	}

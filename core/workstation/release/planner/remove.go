@@ -3,7 +3,7 @@ package planner
 import (
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -22,10 +22,10 @@ func CheckRemovable(r *history.Release) error {
 // StillToRemoveFrom returns the machines that have a removed release or an order for it, and no order that removes it.
 func StillToRemoveFrom(r *history.Release, removal *history.Revision) []*history.Machine {
 	waits := func(o wire.OrderRecord) bool {
-		return history.IsOrderOf(o, r.Name) && standing.IsOpen(&o)
+		return history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o)
 	}
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
 		concerned := m.Installed(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)
-		return concerned && !m.NeverJoins() && !standing.IsOpen(m.OrderFor(removal))
+		return concerned && !m.NeverJoins() && !releasestate.IsOpen(m.OrderFor(removal))
 	})
 }

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Repetition is what fleet does if a command line gives the latest version again.
@@ -59,7 +59,7 @@ func PlanRepetition(r *history.Release, given *history.Revision, draft Publicati
 	repeat.UploadsOwnFiles = isJob
 	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.CatchesUp { // a command follows one batch
 		repeat.Waiting = history.Filter(machines, func(m *history.Machine) bool {
-			return standing.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
+			return releasestate.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
 		})
 	}
 	return repeat, nil
@@ -76,5 +76,5 @@ func (repeat Repetition) WindowWarnings() []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("warning: --window does not change the waiting orders of %s; first run: fleet order cancel %s",
-		view.Names(history.NamesOf(unchanged)), printable.Shell(v.Submitter+":"+v.BatchID()))}
+		phrase.Names(history.NamesOf(unchanged)), printable.Shell(v.Submitter+":"+v.BatchID()))}
 }

@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // position is an alias, because MachineState embeds another type with the name Machine.
-type position = standing.Machine
+type position = releasestate.Machine
 
 // MachineState is the state of one machine in one release.
 type MachineState struct {
@@ -50,7 +50,7 @@ func Survey(r *history.Release) (machines []MachineState, _ error) {
 func stateOf(r *history.Release, m *history.Machine, a history.Assignment) MachineState {
 	a = pin(r, m, a)
 	has := m.Installed(r.Name)
-	versions := standing.Release{Latest: a.Latest.Mark(), Trying: a.Latest.State == history.Unproven}
+	versions := releasestate.Release{Latest: a.Latest.Mark(), Trying: a.Latest.State == history.Unproven}
 	if a.Target != nil {
 		versions.Good = new(a.Target.Mark())
 	}
@@ -70,25 +70,25 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	installed := r.Revision(has.Number)
 	repeat := m.RepeatOf(r.Name)
 	switch {
-	case s.State == standing.Ahead && installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled):
-		s.State = standing.Failed
-	case lost && s.State == standing.Current:
-		s.State = standing.Ahead
+	case s.State == releasestate.Ahead && installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled):
+		s.State = releasestate.Failed
+	case lost && s.State == releasestate.Current:
+		s.State = releasestate.Ahead
 	case !s.isUpToDate():
-	case standing.IsOpen(repeat):
+	case releasestate.IsOpen(repeat):
 		s.Order = repeat
-	case standing.HasFailed(repeat):
-		s.State = standing.Failed
+	case releasestate.HasFailed(repeat):
+		s.State = releasestate.Failed
 		s.Order = repeat
 	}
 	if s.isUpToDate() && lacksEntry(r, m) {
-		s.State = standing.Behind
+		s.State = releasestate.Behind
 	}
 	return s
 }
 
 func (s MachineState) isUpToDate() bool {
-	return s.State == standing.Current || s.State == standing.Unhealthy
+	return s.State == releasestate.Current || s.State == releasestate.Unhealthy
 }
 
 // checkReadable returns an error if this computer lacks the key for one of the versions.
@@ -119,22 +119,22 @@ func (s MachineState) current() *history.Revision {
 func (s MachineState) why() string {
 	switch {
 	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
-		return fmt.Sprintf("%s ended with exit code %d", view.Clean(s.Order.Release.Version), *s.Order.Exit)
+		return fmt.Sprintf("%s ended with exit code %d", phrase.Clean(s.Order.Release.Version), *s.Order.Exit)
 	case s.Order != nil:
-		return view.Clean(s.Order.Release.Version) + " " + view.OrderState(*s.Order)
-	case s.ShownState() == standing.Frozen:
+		return phrase.Clean(s.Order.Release.Version) + " " + phrase.OrderState(*s.Order)
+	case s.ShownState() == releasestate.Frozen:
 		return ""
-	case s.State == standing.Failed:
-		return "has " + view.Clean(s.Has.Version) + ", which is not good"
+	case s.State == releasestate.Failed:
+		return "has " + phrase.Clean(s.Has.Version) + ", which is not good"
 	case s.Lost && !s.Has.CheckStopped:
 		return "keeps a version that the depot has lost"
-	case s.State == standing.Ahead:
+	case s.State == releasestate.Ahead:
 		return "should have " + cmp.Or(s.Target, s.Latest).Version
 	case s.Has.CheckStopped:
 		return "its check has stopped"
-	case s.State == standing.Behind && s.current() != nil:
+	case s.State == releasestate.Behind && s.current() != nil:
 		return "lacks its new entry"
-	case s.State == standing.Behind:
+	case s.State == releasestate.Behind:
 		return "no order on its way"
 	}
 	return ""

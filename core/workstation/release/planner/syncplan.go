@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // SyncPlan has the decisions for all machines of a request, grouped into batches.
@@ -70,7 +70,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 			switch {
 			case d.Action == Skipped:
 				plan.miss(m, fault.New(fault.Refused, "label_disputed", "nothing changes, because %s", d.Reason).
-					WithSteps(remedy.Fix(view.PullHint), remedy.Look("if they still differ", "overview")))
+					WithSteps(remedy.Fix(phrase.PullHint), remedy.Look("if they still differ", "overview")))
 			case d.Action == CancelsOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
 			case d.Action == Leaves && !canForget(r, m):
@@ -116,7 +116,7 @@ func (plan *SyncPlan) miss(m *history.Machine, why error) {
 func typedWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
 	for _, m := range machines {
 		o := m.OrderFor(v)
-		isReplaced := standing.IsOpen(o) || standing.IsOutdated(o)
+		isReplaced := releasestate.IsOpen(o) || releasestate.IsOutdated(o)
 		if isReplaced && o.Basis != nil && o.Basis.WindowLabel == "" {
 			window = cmp.Or(window, o.Window)
 		}
@@ -218,7 +218,7 @@ func (p *Planner) whySkipped(m MachineState) Effect {
 		return Effect{Action: Skipped, Reason: "an error prevents its order"}
 	case p.Moves[m.ID].Holds:
 		return Effect{Action: Skipped, Reason: "still has the entry " + p.Moves[m.ID].Left}
-	case m.ShownState() == standing.Frozen:
+	case m.ShownState() == releasestate.Frozen:
 		return FrozenEffect(m.Machine, p.r.Name)
 	case len(p.withFailed().ordersFor(m)) > 0:
 		return Effect{Action: Skipped, Reason: "its order has failed, and only fleet release sync --failed repeats it"}
@@ -249,7 +249,7 @@ func DetailOf(err error) wire.ErrorDetail {
 func planRemoval(r *history.Release, opts Request, now time.Time) (plan SyncPlan, _ error) {
 	v := r.Latest()
 	machines := history.Filter(StillToRemoveFrom(r, v), func(m *history.Machine) bool {
-		return opts.Concerns(m) && (opts.Failed || !standing.HasFailed(m.OrderFor(v)))
+		return opts.Concerns(m) && (opts.Failed || !releasestate.HasFailed(m.OrderFor(v)))
 	})
 	if len(machines) == 0 {
 		return plan, nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/history/historytest"
@@ -133,7 +133,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		want   string
 	}{
 		"the update waits":       {func(*history.Release, *history.Machine, *Request) {}, repairsFirst},
-		"it does not wait":       {func(_ *history.Release, m *history.Machine, _ *Request) { delete(m.Labels, standing.WindowLabel) }, onlyUpdates},
+		"it does not wait":       {func(_ *history.Release, m *history.Machine, _ *Request) { delete(m.Labels, releasestate.WindowLabel) }, onlyUpdates},
 		"--window":               {func(_ *history.Release, _ *history.Machine, s *Request) { s.Window.DailySet = true }, onlyUpdates},
 		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *Request) { s.Again = nil }, onlyUpdates},
 		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *Request) { m.Report.Rings = false }, onlyUpdates},
@@ -143,7 +143,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 	} {
 		r := historytest.WithRings("v1 good ring=beta", "v2 good role=kiosk")
 		m := r.MachineNamed("pilot")
-		m.Labels[standing.WindowLabel] = "sun"
+		m.Labels[releasestate.WindowLabel] = "sun"
 		m.Report.Rings = true
 		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		opts := Request{Again: new(history.Selection), Only: map[string]bool{m.ID: true}}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/history/historytest"
@@ -151,7 +151,7 @@ func (tm *team) send(d *Delivery) {
 		if d.Continues != nil {
 			o.ID += fmt.Sprint(".r", len(tm.secrets))
 		}
-		if label, _ := standing.Window(m.Labels); !d.WindowChosen && d.HasLabelWindow(r, m) {
+		if label, _ := releasestate.Window(m.Labels); !d.WindowChosen && d.HasLabelWindow(r, m) {
 			o.Window = cmp.Or(label, o.Window)
 		}
 		entry, err := tm.seal(v, m, o.Basis)

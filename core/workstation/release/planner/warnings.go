@@ -7,11 +7,11 @@ import (
 	"regexp"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // WindowNotes warns if machines could install work at a time of day that the person seems to avoid.
@@ -24,7 +24,7 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 	}
 	all := r.Candidates()
 	for _, m := range machines {
-		if _, has := m.Labels[standing.WindowLabel]; has {
+		if _, has := m.Labels[releasestate.WindowLabel]; has {
 			continue
 		}
 		if v := all.Assign(m).Target; v != nil && v.Content != nil && !v.Content.Work.Window.IsZero() {
@@ -42,7 +42,7 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 	}
 	for _, change := range p.Changes() {
 		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
-			notes = append(notes, fmt.Sprintf("warning: %s goes back from %s to the earlier version %s on %s", r.Name, change.From, change.To, view.Names(nameset.Fold(change.Machines))))
+			notes = append(notes, fmt.Sprintf("warning: %s goes back from %s to the earlier version %s on %s", r.Name, change.From, change.To, phrase.Names(nameset.Fold(change.Machines))))
 		}
 	}
 	return notes

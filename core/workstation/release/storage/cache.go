@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
@@ -122,7 +122,7 @@ func (s *Shelf) download(ctx context.Context, objects []history.Object, accept f
 			s.noteInvalid(o, err)
 		}
 	})
-	return operator.DepotFault(err)
+	return localstate.DepotFault(err)
 }
 
 // cachedDocuments parses objects that fetch has read, unless "parsed" has them.

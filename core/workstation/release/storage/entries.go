@@ -16,10 +16,10 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // EntrySet is the entries of one --each, which later versions can inherit. They can be large, so they are read only when an
@@ -123,7 +123,7 @@ func (s *EntrySet) NoteUnknown() {
 		}
 	}
 	if len(unknown) > 0 {
-		s.shelf.Client.Progress.Notef("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+		s.shelf.Client.Progress.Notef("fleet: these entries wait for machines with their names: %s", phrase.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
 	}
 }
 

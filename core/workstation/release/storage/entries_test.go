@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -41,7 +41,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	sealedAt := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	now := sealedAt
 	store := readOnlyShelf{files: map[string][]byte{}}
-	s := &Shelf{Store: store, Client: &batch.Client{Depot: &operator.Depot{Key: jobKey}},
+	s := &Shelf{Store: store, Client: &batch.Client{Depot: &localstate.Depot{Key: jobKey}},
 		Team: &teamdir.View{Chain: &teamdir.ChainView{Identity: testTeam, Key: teamKey.Reader()}}}
 	r := &history.Release{Name: "till"}
 	set := history.SetID{Entries: 7, EachName: "secrets"}

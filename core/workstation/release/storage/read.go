@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
@@ -76,7 +76,7 @@ func namesIn(objects []history.Object, seen []history.Sighting) []string {
 }
 
 // readMachines returns the machines of the report that the team has signed.
-func readMachines(p *operator.Plane, report wire.ReleaseReport) (machines []*history.Machine, _ error) {
+func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*history.Machine, _ error) {
 	for _, row := range report.Machines {
 		entry, err := p.Entries().Get(row.ID)
 		if err != nil {

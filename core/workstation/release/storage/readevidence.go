@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -114,7 +114,7 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 	}
 	proving := v.ProvingOrders(live.Round)
 	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		found.Failure = found.Failure || o.Failed() && !standing.HasExpired(&o)
+		found.Failure = found.Failure || o.Failed() && !releasestate.HasExpired(&o)
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}

@@ -17,12 +17,12 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // Shelf reads and writes the documents of a team's releases.
@@ -57,7 +57,7 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 			s.listing[o.Name] = item
 		}
 	}
-	return objects, operator.DepotFault(err)
+	return objects, localstate.DepotFault(err)
 }
 
 // readDocuments reads and verifies objects, without the cache. It skips objects that were just removed, and warns about invalid objects.
@@ -127,7 +127,7 @@ func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Hea
 		store = depot.SealedUnder(store, string(s.Team.Chain.Pin))
 	}
 	if err := store.Put(ctx, room, o.Name, file, time.Time{}); err != nil {
-		return operator.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
+		return localstate.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
 	}
 	r.Objects = append(r.Objects, o)
 	if cache := s.cached[r.Name]; cache != nil && isCacheable(o) {
@@ -146,7 +146,7 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 		return err
 	}
 	if err := depot.DeleteMany(ctx, s.Store, room, namesOfObjects(objects)); err != nil {
-		return operator.DepotFault(err)
+		return localstate.DepotFault(err)
 	}
 	removed := map[history.Object]bool{}
 	for _, o := range objects {
@@ -159,7 +159,7 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 // Room returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
 func (s *Shelf) Room(ctx context.Context) (depot.Reservation, error) {
 	room, err := s.Client.Room(ctx, time.Now().Add(history.OrderLife))
-	return room, operator.DepotFault(err)
+	return room, localstate.DepotFault(err)
 }
 
 // OwnKey returns the key that signs for this command, with its rights.
@@ -182,7 +182,7 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign for a release", fingerprint).
 			WithSteps(
 				remedy.Fix("name another key with --sign-key"),
-				operator.PullStep,
+				localstate.PullStep,
 			)
 	}
 	return key, nil
@@ -234,7 +234,7 @@ func (s *Shelf) hasNoKeys() bool {
 }
 
 func (s *Shelf) noKeyError() error {
-	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, view.PullHint))
+	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.PullHint))
 	if !s.isReader() {
 		steps = append(steps, remedy.Look("a job never gets that key; it sees the machines' versions with", "release", "ls"))
 	}

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Storage is a connection to a depot. Its method is safe for concurrent use.
@@ -30,10 +30,10 @@ type Storage interface {
 type Depot struct {
 	Storage   Storage
 	Key       *depot.Key
-	KeyAdvice string // see operator.Depot
+	KeyAdvice string // see localstate.Depot
 	Plane     Plane
 	// Address returns the address of a machine that this computer has recorded.
-	Address func(machine string) (operator.Address, error)
+	Address func(machine string) (localstate.Address, error)
 	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
 	Signer func(machine, batch, order string) (machinekey.Public, error)
 	// OneTime returns the keys of a machine's admission, which had its orders before it joined. The function can be nil.
@@ -47,7 +47,7 @@ type Depot struct {
 }
 
 // NewDepot returns the reader for a depot, or nil if d is nil.
-func NewDepot(d *operator.Depot, f *batch.Finder) *Depot {
+func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 	if d == nil {
 		return nil
 	}

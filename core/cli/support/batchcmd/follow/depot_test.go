@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // shelf is a depot and a plane for one order that has two objects of output.
@@ -80,8 +80,8 @@ func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error)
 
 func (s *shelf) print(from int64) (printed string, err error) {
 	var out strings.Builder
-	address := func(string) (operator.Address, error) {
-		return operator.Address{Value: s.audience + "." + s.key.Reader()}, nil
+	address := func(string) (localstate.Address, error) {
+		return localstate.Address{Value: s.audience + "." + s.key.Reader()}, nil
 	}
 	d := &Depot{Storage: s, Key: s.key, Plane: s, Address: address}
 	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }

@@ -6,9 +6,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // codeOutputStays is the wire.MissingOutput.Code for a machine that neither SSH nor a depot reaches.
@@ -16,7 +16,7 @@ const codeOutputStays = "no_route"
 
 // giveUpOutput records why fleet does not have all output of a member. err is the failure of the last attempt.
 func (s *watching) giveUpOutput(m *watched, err error) {
-	again := outputStep(view.OrderName(m.Order)).Sentence()
+	again := outputStep(phrase.OrderName(m.Order)).Sentence()
 	switch {
 	case err == nil || !s.Source.Reaches(m.Machine):
 		m.missing = &wire.MissingOutput{Code: codeOutputStays, Message: "SSH does not reach the machine", Hint: again}
@@ -27,7 +27,7 @@ func (s *watching) giveUpOutput(m *watched, err error) {
 	case errors.Is(err, ErrNotUploaded):
 		m.missing = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
 	default:
-		f := fault.Of(operator.DepotFault(err))
+		f := fault.Of(localstate.DepotFault(err))
 		m.missing = &wire.MissingOutput{Code: f.Code, Message: err.Error(), Hint: again}
 	}
 }
@@ -66,7 +66,7 @@ func (s *watching) noteMissingOutput() {
 		if len(names[missing.Code]) > 1 {
 			failure = failure.WithSteps(outputStep(s.Batch))
 		}
-		NoteFailure(s.Report.Notes().Call, "fleet: "+view.Names(names[missing.Code]), failure)
+		NoteFailure(s.Report.Notes().Call, "fleet: "+phrase.Names(names[missing.Code]), failure)
 	}
 }
 

@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Exit returns the exit code of a finished order. It returns an error if the command did not run or the
@@ -26,19 +26,19 @@ func Exit(o wire.OrderRecord) (int, error) {
 		return 0, unsignedError(o)
 	}
 	code := cmp.Or(o.Code, o.State)
-	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", view.OrderName(o), view.OrderState(o))
+	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", phrase.OrderName(o), phrase.OrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
-		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", view.OrderName(o), view.OrderState(o))
+		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", phrase.OrderName(o), phrase.OrderState(o))
 	}
 	return 0, f.WithSteps(refusalSteps(o)...)
 }
 
 // unsignedError returns the error for a result that is only the plane's word.
 func unsignedError(o wire.OrderRecord) error {
-	name := view.MachineName(o.MachineName, o.Machine)
-	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", view.OrderName(o)).
+	name := phrase.MachineName(o.MachineName, o.Machine)
+	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", phrase.OrderName(o)).
 		WithSteps(
-			operator.PullStep,
+			localstate.PullStep,
 			remedy.Fix("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed"),
 			remedy.Look("if the agent was rolled back or installed again, connect once", "sessions", name),
 			remedy.Fix("without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
@@ -47,7 +47,7 @@ func unsignedError(o wire.OrderRecord) error {
 
 // refusalSteps returns the steps for an order that the machine refused, or nil if no step helps.
 func refusalSteps(o wire.OrderRecord) []remedy.Step {
-	name := view.MachineName(o.MachineName, o.Machine)
+	name := phrase.MachineName(o.MachineName, o.Machine)
 	switch o.Code {
 	case wire.OrderSignerUnknown:
 		return []remedy.Step{
@@ -75,7 +75,7 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 		return []remedy.Step{remedy.Fix("the key that wrote this work has ended; if you trust the work, submit it as a new batch")}
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return []remedy.Step{
-			operator.PullStep,
+			localstate.PullStep,
 			remedy.Look("the machine was installed again or lost its key for orders; connect to it once, before you submit the order with a new ID", "sessions", name),
 			remedy.Look("if the machine has the blocker journal_lost, this prints a command that needs no connection", "show", name),
 			remedy.Fix("without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 const (
@@ -60,11 +60,11 @@ func (s *watching) notePhase(m *watched) {
 // one that has succeeded. It prints nothing for any other order.
 func NotePhases(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
-		c.Notef("%s: %s", view.OrderName(o), warningWords(o.Warning))
+		c.Notef("%s: %s", phrase.OrderName(o), warningWords(o.Warning))
 	}
-	if words := view.OrderFailure(o); words != "" && !c.WantsJSON() {
-		failure := fault.New(fault.Failure, o.Code, "%s", words).WithSteps(causeStep(view.OrderName(o)))
-		NoteFailure(c, view.OrderName(o), failure)
+	if words := phrase.OrderFailure(o); words != "" && !c.WantsJSON() {
+		failure := fault.New(fault.Failure, o.Code, "%s", words).WithSteps(causeStep(phrase.OrderName(o)))
+		NoteFailure(c, phrase.OrderName(o), failure)
 	}
 }
 
@@ -76,7 +76,7 @@ func (s *watching) printsOutputOf(m *watched) bool { return s.Source != nil && m
 
 // exitCause explains the exit code of a member. It has no hint if the output has already shown the cause.
 func (s *watching) exitCause(m *watched) fanout.ExitCause {
-	cause := fanout.ExitCause{Message: view.OrderFailure(m.Order)}
+	cause := fanout.ExitCause{Message: phrase.OrderFailure(m.Order)}
 	if !s.printsOutputOf(m) {
 		cause.Hint = causeStep(s.Batch).Sentence()
 	}

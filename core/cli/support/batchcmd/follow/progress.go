@@ -3,7 +3,7 @@ package follow
 import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // followedSingly is the number of machines up to which a watch shows the progress of each download.
@@ -28,7 +28,7 @@ func (s *watching) noteDownload(m *watched) {
 	}
 	m.download = now
 	name := s.Report.Label(m.Machine)
-	words := view.DownloadWords(*d)
+	words := phrase.DownloadWords(*d)
 	if cause := stuckWords(d.Stuck); cause != "" {
 		words += " (" + cause + ")"
 	}

@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // This file turns what a Watch finds into the results and notes of a fanout.Report. Standard output has nothing but the
@@ -63,7 +63,7 @@ func (s *watching) notef(format string, args ...any) { s.Report.Notes().Notef(fo
 // noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
 func (s *watching) noteEarlier(m batch.Member) {
 	if m.Earlier && !s.json && s.firstTime("earlier "+m.ID) {
-		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), view.OrderTime(m.Order, time.Now()))
+		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), phrase.OrderTime(m.Order, time.Now()))
 	}
 }
 
@@ -81,7 +81,7 @@ func (s *watching) explainDelay(m batch.Member) {
 			s.notef("fleet: %s", text)
 		case reason == wire.CodeBusy || reason == wire.CodeWorkspaceBusy:
 			name := s.Report.Label(m.Machine)
-			s.notef("fleet: %s: %s", name, view.WaitStep(o, reason, name).Sentence())
+			s.notef("fleet: %s: %s", name, phrase.WaitStep(o, reason, name).Sentence())
 		default:
 			name := s.Report.Label(m.Machine)
 			s.notef("fleet: %s: %s; see fleet order ls --machine %s", name, text, command.Quote(name))
@@ -197,7 +197,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		left.PrintFailed(c)
 	}
 	if len(left.Waiting) > 0 {
-		c.Notef("still waiting: %s", view.Names(left.Waiting))
+		c.Notef("still waiting: %s", phrase.Names(left.Waiting))
 		c.Notef("to follow them: fleet order wait %s", command.Quote(s.Batch))
 	}
 	if retriable && !s.single {
@@ -229,7 +229,7 @@ func NoteFailure(c *command.Call, label string, err error) {
 
 // whyOpen says in parentheses why an order has not ended, so that it can follow a name in a list.
 func whyOpen(o wire.OrderRecord) string {
-	state := view.OrderState(o)
+	state := phrase.OrderState(o)
 	if reasons, found := strings.CutPrefix(state, wire.OrderWaiting+" "); found {
 		return reasons
 	}

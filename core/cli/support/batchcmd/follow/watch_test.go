@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // fakeFleet is a plane with one batch, and the agents of its machines. An agent starts its order when it is told to,
@@ -172,7 +172,7 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 	var members []batch.Member
 	f.change(func() {
 		for _, o := range f.orders {
-			members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
+			members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName, Link: new(localstate.Link)}, Order: o})
 		}
 	})
 	w.Report = NewReport(factory.CallOf(c), MachinesOf(members), true, false)

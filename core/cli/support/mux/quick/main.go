@@ -4,7 +4,7 @@ import (
 	"os"
 	"syscall"
 
-	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/clipath"
 )
 
 // Main runs the command through the mux if possible (see Try). Otherwise it replaces this process with
@@ -24,7 +24,7 @@ func Main(args []string, version string, widen func()) int {
 	if err != nil {
 		return fail("cannot find fleet's own directory: "+err.Error(), "")
 	}
-	host, found, searched := workstation.FindProgram(exe, "fleet-host")
+	host, found, searched := clipath.FindProgram(exe, "fleet-host")
 	if !found {
 		return fail("cannot find fleet-host in "+searched, "install fleet's programs into one directory")
 	}

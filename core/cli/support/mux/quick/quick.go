@@ -56,8 +56,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire/sessionid"
+	"fleet.example/fleet/core/system/clipath"
 	"fleet.example/fleet/core/system/interrupt"
-	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/core/system/stdin"
 )
 
@@ -91,18 +91,18 @@ func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 		return 0, false, args
 	}
 	uid := os.Getuid()
-	dir := workstation.SocketDir(os.Getenv, uid)
-	host, found, _ := workstation.FindProgram(exe, "fleet-host")
-	if !found || !workstation.IsPrivate(dir, uid) {
+	dir := clipath.SocketDir(os.Getenv, uid)
+	host, found, _ := clipath.FindProgram(exe, "fleet-host")
+	if !found || !clipath.IsPrivate(dir, uid) {
 		return 0, false, args
 	}
-	socket, err := dial(workstation.MuxSocket(os.Getenv, dir, host))
+	socket, err := dial(clipath.MuxSocket(os.Getenv, dir, host))
 	if err != nil {
 		return 0, false, args
 	}
 	// Nothing is closed here, because this process soon ends or executes fleet-host.
 	a := attempt{socket: socket, args: args, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, widen: widen}
-	return a.run(workstation.BuildOf(host))
+	return a.run(clipath.BuildOf(host))
 }
 
 type attempt struct {
@@ -207,7 +207,7 @@ func (a *attempt) handInput() int {
 	if len(a.input) == 0 {
 		return 0
 	}
-	path := workstation.SocketDir(os.Getenv, os.Getuid()) + "/input-" + a.session
+	path := clipath.SocketDir(os.Getenv, os.Getuid()) + "/input-" + a.session
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return 0

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/agentpath"
 )
 
 // dialTimeout is the time limit for a dial. This includes all hops and the wait for a person to touch a
@@ -320,7 +320,7 @@ func (s *Server) agent(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(str
 	g := w.agents[k]
 	if g == nil || g.conn != conn {
 		g = &agent{server: s, conn: conn, machine: h.Machine, sharedConn: w, hello: h,
-			reach: ssh.NewAgentSocket(conn, place.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
+			reach: ssh.NewAgentSocket(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
 		g.reach.Person = h.Person
 		w.agents[k] = g
 	}

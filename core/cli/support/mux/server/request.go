@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -169,7 +169,7 @@ func (a *requester) passSudo(ctx context.Context, conn *ssh.Conn) error {
 	if err := conn.BecomeRoot(ctx, a.hello.Password); err != nil {
 		return err
 	}
-	return conn.StartGateway(ctx, place.Dirs{Data: a.hello.DataDir, Runtime: a.hello.Runtime})
+	return conn.StartGateway(ctx, agentpath.Dirs{Data: a.hello.DataDir, Runtime: a.hello.Runtime})
 }
 
 // stream serves OpStream and OpToken.

@@ -1,0 +1,5 @@
+//go:build !darwin
+
+package hostshutdown
+
+func systemBootID() string { return thisMachine().bootID() }

@@ -1,0 +1,167 @@
+// Package hostshutdown tells whether the machine is shutting down, or will soon. An order that started then would be
+// killed in the middle, and would never run again.
+//
+// A command that requests a shutdown leaves a trace before it returns, and this package never caches an answer. The
+// order behind a reboot therefore always sees one of these:
+//
+//   - logind's file of a scheduled shutdown (shutdown -r +1);
+//   - logind's property PreparingForShutdown, which is true while programs delay the shutdown with inhibitor locks;
+//   - systemd's state "stopping", which begins when the job is queued.
+//
+// A shutdown passes through them in this sequence, so they are read in this sequence. Without systemd there are only
+// the files that sysvinit, OpenRC and macOS write. Nothing announces a shutdown that a timer or a background process
+// will request later.
+//
+// The package knows nothing about orders or sessions.
+package hostshutdown
+
+import (
+	"context"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Soon is how close a scheduled shutdown must be to count. It covers a reboot that is delayed by some minutes so that
+// its order can report, and leaves the day free for work if a shutdown is scheduled for the night.
+const Soon = 15 * time.Minute
+
+const (
+	askTimeout = 2 * time.Second
+	maxFile    = 4 << 10
+)
+
+// Pending reports whether the machine is shutting down, or has a shutdown scheduled within Soon. Under systemd it runs
+// two short programs. If they give no answer, no shutdown is assumed, so that a broken D-Bus does not hold all orders.
+func Pending(now time.Time) bool { return thisMachine().pending(now) }
+
+// Underway reports whether the machine is shutting down.
+func Underway(now time.Time) bool { return thisMachine().underway(now) }
+
+// machine is the source of the facts.
+type machine struct {
+	root string                      // the root of the file system
+	ask  func(argv ...string) string // runs a program and returns its output
+}
+
+func thisMachine() machine { return machine{root: "/", ask: output} }
+
+func (m machine) pending(now time.Time) bool {
+	at, scheduled := parseSchedule(m.read("run/systemd/shutdown/scheduled"))
+	if scheduled && at.Sub(now).Abs() <= Soon { // a time long past is left from a shutdown that failed
+		return true
+	}
+	return m.underway(now)
+}
+
+func (m machine) underway(now time.Time) bool {
+	if !m.hasSystemd() {
+		return m.underwayWithoutSystemd(now)
+	}
+	preparing := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
+		"org.freedesktop.DBus.Properties", "Get", "ss", "org.freedesktop.login1.Manager", "PreparingForShutdown")
+	return preparing == "v b true" || m.ask("systemctl", "is-system-running") == "stopping"
+}
+
+func (m machine) underwayWithoutSystemd(now time.Time) bool {
+	if level := m.read("run/openrc/softlevel"); level == "shutdown" || level == "reboot" {
+		return true
+	}
+	// shutdown(8) forbids logins for the last five minutes. An older file is an administrator's and means no shutdown.
+	for _, name := range []string{"run/nologin", "var/run/nologin", "etc/nologin"} {
+		if st, err := os.Stat(filepath.Join(m.root, name)); err == nil && st.ModTime().Sub(now).Abs() <= Soon {
+			return true
+		}
+	}
+	level := m.runLevel()
+	return level == "0" || level == "6"
+}
+
+// Rebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
+func Rebooting() bool { return thisMachine().rebooting() }
+
+func (m machine) rebooting() bool {
+	if m.hasSystemd() {
+		jobs := m.ask("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
+		return strings.Contains(jobs, ".target")
+	}
+	return m.openRCReboots() || m.runLevel() == "6"
+}
+
+// openRCReboots reports whether OpenRC is stopping the services for a reboot. It records the level "shutdown" for a reboot
+// too, so only its command line tells the two apart.
+func (m machine) openRCReboots() bool {
+	if level := m.read("run/openrc/softlevel"); level != "shutdown" {
+		return level == "reboot"
+	}
+	processes, _ := fs.Glob(os.DirFS(m.root), "proc/[0-9]*") // the pattern is valid
+	return slices.ContainsFunc(processes, func(dir string) bool {
+		argv := strings.Split(m.read(dir+"/cmdline"), "\x00")
+		return filepath.Base(argv[0]) == "openrc" && slices.Contains(argv[1:], "reboot")
+	})
+}
+
+// runLevel returns the current run level, or "" without sysvinit.
+func (m machine) runLevel() string {
+	if !m.has("run/initctl") {
+		return ""
+	}
+	_, current, _ := strings.Cut(m.ask(filepath.Join(m.root, "sbin/runlevel")), " ")
+	return current
+}
+
+// parseSchedule returns the time in logind's file of a scheduled shutdown. A dry run (shutdown -k) does not count.
+func parseSchedule(text string) (at time.Time, scheduled bool) {
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		if name == "MODE" && strings.HasPrefix(value, "dry-") {
+			return time.Time{}, false
+		}
+		if micros, err := strconv.ParseInt(value, 10, 64); err == nil && name == "USEC" {
+			at, scheduled = time.UnixMicro(micros), true
+		}
+	}
+	return at, scheduled
+}
+
+// hasSystemd is sd_booted(3).
+func (m machine) hasSystemd() bool { return m.has("run/systemd/system") }
+
+func (m machine) has(name string) bool {
+	_, err := os.Stat(filepath.Join(m.root, name))
+	return err == nil
+}
+
+// read returns the beginning of a file, or "" if it cannot be read.
+func (m machine) read(name string) string {
+	f, err := os.Open(filepath.Join(m.root, name))
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	b, _ := io.ReadAll(io.LimitReader(f, maxFile))
+	return strings.TrimSpace(string(b))
+}
+
+// tooSlow takes the place of the output of a program that has not ended within askTimeout.
+const tooSlow = "(no answer in time)"
+
+// output returns what a program prints, or tooSlow. It ignores the exit code, because systemctl fails in every state but one.
+func output(argv ...string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Env = []string{} // with agentd's NOTIFY_SOCKET, these programs would report their exit to the service manager
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	if err != nil && ctx.Err() != nil {
+		return tooSlow
+	}
+	return strings.TrimSpace(string(out))
+}

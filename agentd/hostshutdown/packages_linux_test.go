@@ -1,0 +1,35 @@
+package hostshutdown
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestLockedPackageDatabaseInhibits(t *testing.T) {
+	for _, lock := range packageLocks {
+		m := machine{root: t.TempDir(), ask: func(...string) string { return "" }}
+		path := filepath.Join(m.root, lock.file)
+		if err := errors.Join(os.Symlink("/proc", m.root+"/proc"), os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
+			t.Fatal(err)
+		}
+		file, err := os.Create(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		if got := m.inhibitors(); got != "" {
+			t.Errorf("without a lock: %s", got)
+		}
+		if err := unix.FcntlFlock(file.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := m.inhibitors(), fmt.Sprintf("%s (process %d)", lock.manager, os.Getpid()); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package orderrun
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/release"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/filearchive"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// The entries of objectsDir besides the objects of the whole archive.
+const (
+	patchDir = "patch"
+	copyFile = "archive"
+)
+
+// archiveSource gets the archive of an order in the cheapest way: from the kept files, with a patch, or as a whole.
+type archiveSource struct {
+	*host
+	files   *wire.OrderFiles
+	client  *depot.Client
+	objects string // the path of objectsDir
+	tell    func(wire.OrderDownload)
+
+	kept    release.Files
+	release string // empty unless the order is that of a release
+
+	downloaded int64 // bytes
+}
+
+func (s *archiveSource) unpackInto(ctx context.Context, dir string) error {
+	if archive := s.openKept(s.files.SHA256); archive != nil {
+		return s.unpackVerified(archive, dir)
+	}
+	offer, err := s.client.ReceiveOffer(ctx, s.files, s.objects, s.tell)
+	if err != nil {
+		return err
+	}
+	archive, err := s.applyPatch(ctx, offer.Patch)
+	switch {
+	case archive != nil:
+		return s.unpackVerified(archive, dir)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, depot.ErrUnreachable):
+		return err
+	case err != nil:
+		s.say("downloading the whole version, because its patch cannot be used: %v", err)
+	}
+	return s.unpackWhole(ctx, offer, dir)
+}
+
+func (s *archiveSource) openKept(digest string) *os.File {
+	if s.release == "" {
+		return nil
+	}
+	return s.kept.Open(s.release, digest)
+}
+
+// makeRoom returns an error unless the disk can take this many bytes. Kept files give way to any order.
+func (s *archiveSource) makeRoom(size int64) error {
+	if s.plan.Keys != nil {
+		s.kept.MakeRoom(size)
+	}
+	return fits(s.objects, size)
+}
+
+// unpackVerified unpacks, keeps and closes an archive that has the order's digest.
+func (s *archiveSource) unpackVerified(archive *os.File, dir string) error {
+	defer archive.Close()
+	if err := s.makeRoom(s.files.SizeBytes); err != nil {
+		return err
+	}
+	s.kept.Keep(s.release, s.files.SHA256, archive.Name())
+	_, err := filearchive.Unpack(archive, dir, true)
+	return err
+}
+
+// unpackWhole downloads the archive. It keeps a copy for a release, if the disk has room for that.
+func (s *archiveSource) unpackWhole(ctx context.Context, offer *depot.Offer, dir string) error {
+	os.Remove(filepath.Join(s.objects, copyFile)) // a patch or an earlier carrier may have left it
+	if err := s.makeRoom(max(s.files.SizeBytes-sizeOfFiles(s.objects), 0)); err != nil {
+		return err
+	}
+	archive, err := s.client.Receive(ctx, offer, s.objects, s.tell)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	s.downloaded += min(archive.Bytes, s.files.SizeBytes)
+	if s.release == "" || !s.kept.HasRoom(s.files.SizeBytes) {
+		return s.unpackChecked(archive, dir)
+	}
+	spare := s.newCopy()
+	err = s.unpackChecked(io.TeeReader(archive, spare), dir)
+	if spare.finish() == nil && !errors.Is(err, depot.ErrWrongFiles) {
+		s.kept.Keep(s.release, s.files.SHA256, spare.path)
+	}
+	return err
+}
+
+// choosePatch returns the first patch whose base this machine has, and that base.
+func (s *archiveSource) choosePatch(first *depot.Offer) (*depot.Offer, *os.File) {
+	for offer := first; offer != nil && s.release != ""; offer = offer.Patch {
+		base := s.openKept(offer.Base)
+		if offer.Base == "" && s.kept.HasRoom(s.files.SizeBytes) {
+			base, _ = os.Open(os.DevNull) // nil after a failure
+		}
+		if base != nil {
+			return offer, base
+		}
+	}
+	return nil, nil
+}
+
+// applyPatch returns the verified archive. It returns nil and no error if there is no patch for what this machine has.
+func (s *archiveSource) applyPatch(ctx context.Context, first *depot.Offer) (*os.File, error) {
+	offer, base := s.choosePatch(first)
+	if base == nil {
+		return nil, nil
+	}
+	defer base.Close()
+	objects := filepath.Join(s.objects, patchDir)
+	defer rmtree.Remove(objects)
+	if err := errors.Join(fits(s.objects, 2*s.files.SizeBytes), os.MkdirAll(objects, 0o700)); err != nil {
+		return nil, err
+	}
+	patch, err := s.client.Receive(ctx, offer, objects, s.tell)
+	if err != nil {
+		return nil, err
+	}
+	defer patch.Close()
+	s.downloaded += offer.Files.SizeBytes
+
+	result := s.newCopy()
+	var stderr tail
+	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.shim), artifact.Plugins), wire.PatchVerb, base.Name())
+	cmd.Env = []string{} // the order's variables are not for this program
+	cmd.Stdin = patch
+	cmd.Stdout = result
+	cmd.Stderr = &stderr
+	if err := cmd.Run(); err != nil {
+		result.finish()
+		return nil, fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.kept))
+	}
+	if err := result.finish(); err != nil {
+		return nil, err
+	}
+	return os.Open(result.path)
+}
+
+var errOtherArchive = errors.New("the result is not the archive that the order names")
+
+// archiveCopy writes the order's archive to a file. Only finish reports an error of the disk, so that a copy cannot fail
+// the download that it accompanies.
+type archiveCopy struct {
+	path string
+	want *wire.OrderFiles
+
+	file *os.File
+	hash hash.Hash
+	size int64
+	err  error
+}
+
+func (s *archiveSource) newCopy() *archiveCopy {
+	c := &archiveCopy{path: filepath.Join(s.objects, copyFile), want: s.files, hash: sha256.New()}
+	c.file, c.err = os.OpenFile(c.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	return c
+}
+
+func (c *archiveCopy) Write(p []byte) (int, error) {
+	c.size += int64(len(p))
+	if c.size > c.want.SizeBytes {
+		return 0, errOtherArchive
+	}
+	c.hash.Write(p)
+	if c.err == nil {
+		_, c.err = c.file.Write(p)
+	}
+	return len(p), nil
+}
+
+// finish closes the file, and returns nil if it has the order's digest.
+func (c *archiveCopy) finish() error {
+	if err := errors.Join(c.err, c.file.Close()); err != nil {
+		return err
+	}
+	if hex.EncodeToString(c.hash.Sum(nil)) != c.want.SHA256 {
+		return errOtherArchive
+	}
+	return nil
+}
+
+// unpackChecked verifies the hash of a version, so that a whole download and a patch cannot give different files.
+func (s *archiveSource) unpackChecked(archive io.Reader, dir string) error {
+	sum := sha256.New()
+	_, err := filearchive.Unpack(io.TeeReader(archive, sum), dir, true)
+	if err == nil && s.release != "" && hex.EncodeToString(sum.Sum(nil)) != s.files.SHA256 {
+		return depot.ErrWrongFiles
+	}
+	return err
+}

@@ -1,0 +1,108 @@
+package orderrun
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// stepCheck runs the script that verifies as it will run after the order has ended.
+const stepCheck = "check"
+
+// undoneVariable tells a script that it verifies an undo.
+const undoneVariable = "FLEET_UNDONE=1"
+
+// Checks has the checks that concern the order of a release. Each can be nil.
+type Checks struct {
+	Own      *Check `json:"own"`
+	Previous *Check `json:"previous"` // of the version that the machine has; it judges the undo
+	// EachDir is where Own expects the machine's entry.
+	EachDir wire.Exact `json:"each_dir"`
+}
+
+// Check is the script that verifies a version, in the form in which it runs every minute.
+type Check struct {
+	Script []byte       `json:"script"`
+	Path   wire.Exact   `json:"path"` // of a file with the script
+	Argv   []wire.Exact `json:"argv"`
+	Env    []wire.Exact `json:"env"` // all variables, as K=V
+	Dir    wire.Exact   `json:"dir"`
+}
+
+// Format implements fmt.Formatter, because a check contains secrets.
+func (Check) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
+
+// Command returns the Args, Dir and Env of the check. The first argument is the path of the program.
+func (c *Check) Command() (*exec.Cmd, error) {
+	program, argv, err := shim.ScriptCommand(c.Script, string(c.Path), plainStrings(c.Argv), string(c.Dir))
+	if err != nil {
+		return nil, err
+	}
+	argv[0] = program
+	return &exec.Cmd{Args: argv, Dir: string(c.Dir), Env: plainStrings(c.Env)}, nil
+}
+
+func plainStrings(exact []wire.Exact) (plain []string) {
+	for _, s := range exact {
+		plain = append(plain, string(s))
+	}
+	return plain
+}
+
+// keepEntry gives the check a copy of the machine's entry, which outlasts the order's files.
+func (h *host) keepEntry() error {
+	checks := h.plan.Checks
+	if checks == nil || checks.Own == nil || h.plan.Each == nil {
+		return nil
+	}
+	dir := string(checks.EachDir)
+	if err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700)); err != nil {
+		return err
+	}
+	if err := h.plan.Each.unpack(dir+".new", dir); err != nil {
+		return err
+	}
+	return shim.FlushTree(filepath.Dir(dir))
+}
+
+// verifier returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
+// script of a new version cannot judge the previous version.
+func (c *conductor) verifier() (step string, name wire.Exact) {
+	switch {
+	case c.undoing() && c.checks != nil && c.checks.Previous != nil:
+		return wire.PhaseUndoVerify, "the check of the previous version"
+	case c.undoing() && c.checks != nil, c.phases.Verify == nil:
+		return "", ""
+	case c.undoing():
+		return wire.PhaseUndoVerify, c.phases.Verify.Name
+	}
+	return wire.PhaseVerify, c.phases.Verify.Name
+}
+
+// tryCheck runs the check of a verified version in its lasting form. It returns a warning if only that form fails, and an
+// error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
+func (c *conductor) tryCheck(ctx context.Context) (warning string, err error) {
+	passes := func() bool { return c.machine.runQuietly(ctx, stepCheck, tryWithin).Exit == 0 }
+	if c.undoing() || c.checks == nil || c.checks.Own == nil || passes() {
+		return "", nil
+	}
+	err = c.try(ctx, tryWithin, true)
+	if err == nil && passes() {
+		return "", nil
+	}
+	if disturbed := c.disturbed(ctx); disturbed != nil {
+		return "", disturbed
+	}
+	if err != nil {
+		return "", fmt.Errorf("the verification has failed after it had passed: %w", err)
+	}
+	c.machine.say("warning: %s fails without the order's files, so the machine keeps no check", c.phases.Verify.Name)
+	return wire.WarningCheckNotKept, nil
+}

@@ -1,0 +1,55 @@
+package orderrun
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/agentd/clock"
+)
+
+// firstCheckWithin is how long the carrier waits for agentd's first check after a boot.
+const firstCheckWithin = clock.Settle + 10*time.Second
+
+// clockLag implements machine. It is 0 if agentd does not run, or does not reach the plane.
+func (h *host) clockLag(ctx context.Context) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, firstCheckWithin)
+	defer cancel()
+	for {
+		s, err := h.Status(ctx)
+		switch {
+		case err == nil && s.PlaneTime != nil:
+			return max(0, time.Until(s.PlaneTime.Time))
+		case err != nil, s.LastCheck != nil, s.Latched, pause(ctx, time.Second) != nil:
+			return 0
+		}
+	}
+}
+
+// deadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
+func (c *conductor) deadline(ctx context.Context) time.Time {
+	return c.startBy.Add(-c.machine.clockLag(ctx))
+}
+
+// windowGrace is how long after the end of its window an order that has started in time can still begin its command.
+// Without it, an order that arrives in the last second would occupy the machine for a day.
+const windowGrace = 5 * time.Minute
+
+func (h *host) zone() *time.Location { return clock.Zone() }
+
+// awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
+// order has started. Giving up would lose the download, so a slow connection would never get the files.
+func (c *conductor) awaitWindow(ctx context.Context) {
+	open := func() bool {
+		now := time.Now().In(c.machine.zone())
+		return c.window.Open(now) || c.window.Open(now.Add(-windowGrace))
+	}
+	if open() {
+		return
+	}
+	c.machine.say("the window %s has closed, so the command waits for the next one", c.window)
+	for !open() && time.Now().Before(c.startBy) {
+		if pause(ctx, time.Minute/2) != nil {
+			return
+		}
+	}
+}

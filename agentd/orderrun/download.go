@@ -1,0 +1,129 @@
+package orderrun
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/agentd/release"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+const (
+	// objectsDir has the objects of the files until they are unpacked.
+	objectsDir = shim.PhasesDir + "/.objects"
+	// arrivedFile exists once the unpacked files are flushed.
+	arrivedFile = shim.PhasesDir + "/.arrived"
+)
+
+// Each record of the progress causes a report to the plane. The first one follows after firstProgress. The pause is then
+// a quarter of the time that the download has taken, within the other two limits.
+const (
+	firstProgress    = 3 * time.Second
+	shortestProgress = 10 * time.Second
+	longestProgress  = time.Minute
+)
+
+// bring puts the files and the machine's entry into their directory.
+func (h *host) bring(ctx context.Context) error {
+	if shim.Marked(h.Dir, arrivedFile) {
+		return nil
+	}
+	p := &h.plan
+	dir := filepath.Join(h.Dir, shim.FilesDir)
+	err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700))
+	if err == nil && p.Files != nil {
+		err = h.receive(ctx, dir)
+	}
+	if err == nil && p.Each != nil {
+		err = p.Each.unpack(filepath.Join(h.Dir, entryDir), dir)
+	}
+	if err == nil && p.GuardFiles {
+		err = inspect(dir)
+	}
+	if err != nil {
+		return err
+	}
+	if p.Phases == nil && !h.shutdownPending() { // the command starts at once, and no other carrier follows it
+		return nil
+	}
+	if err := shim.FlushTree(dir); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(h.Dir, arrivedFile), nil, 0o600)
+}
+
+// receive downloads the files and unpacks them into dir. It continues the download of an earlier carrier.
+func (h *host) receive(ctx context.Context, dir string) error {
+	p := &h.plan
+	objects := filepath.Join(h.Dir, objectsDir)
+	if err := os.MkdirAll(objects, 0o700); err != nil {
+		return err
+	}
+	defer rmtree.Remove(objects)
+	defer depot.CollectEarly()()
+	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
+	route.ClockLag = func() time.Duration { return h.clockLag(ctx) }
+	client := depot.NewClient(p.URL, p.Pin, route)
+	defer client.Close()
+	tell, stop := recordProgress(h.Dir, p.Files.SizeBytes)
+	defer stop()
+	source := &archiveSource{host: h, files: p.Files, client: client, objects: objects, tell: tell}
+	if p.Keys != nil {
+		source.kept = release.FilesIn(string(p.Keys.Data))
+		if p.Keys.Release != nil {
+			source.release = p.Keys.Release.Name
+		}
+	}
+	if err := source.unpackInto(ctx, dir); err != nil {
+		return err
+	}
+	total := wire.OrderDownload{ReceivedBytes: source.downloaded, SizeBytes: p.Files.SizeBytes}
+	shim.WriteDownload(h.Dir, shim.DownloadedFile, total) // a failure costs only a report
+	return nil
+}
+
+func sizeOfFiles(dir string) (size int64) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			size += info.Size()
+		}
+	}
+	return size
+}
+
+// recordProgress stores the latest argument of tell() in the session's directory from time to time, until stop() is
+// called.
+func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop func()) {
+	var mu sync.Mutex
+	latest := wire.OrderDownload{SizeBytes: size}
+	ctx, cancel := context.WithCancel(context.Background())
+	var recording sync.WaitGroup
+	recording.Go(func() {
+		began := time.Now()
+		for gap := firstProgress; pause(ctx, gap) == nil; gap = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
+			mu.Lock()
+			d := latest
+			mu.Unlock()
+			shim.WriteDownload(dir, shim.ProgressFile, d) // a failure costs only a report
+		}
+	})
+	tell = func(d wire.OrderDownload) {
+		mu.Lock()
+		defer mu.Unlock()
+		latest = d
+	}
+	return tell, func() {
+		cancel()
+		recording.Wait()
+	}
+}

@@ -1,0 +1,47 @@
+package orderrun
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot/filearchive"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// entryDir has the machine's entry until it is known to be nothing else.
+const entryDir = shim.PhasesDir + "/.entry"
+
+// entry is a decrypted wire.OrderEach.
+type entry struct {
+	Name    wire.Exact `json:"name"`
+	Archive []byte     `json:"archive"`
+}
+
+// unpack adds the entry to the directory of the files. It unpacks elsewhere first, so that the archive can neither add
+// other names nor write into a directory of the files.
+func (e *entry) unpack(scratch, files string) error {
+	name := string(e.Name)
+	if _, err := os.Lstat(filepath.Join(files, name)); err == nil {
+		return fmt.Errorf("--file and --each both bring %q", name)
+	}
+	if err := errors.Join(rmtree.Remove(scratch), os.Mkdir(scratch, 0o700)); err != nil {
+		return err
+	}
+	defer rmtree.Remove(scratch)
+	if _, err := filearchive.Unpack(bytes.NewReader(e.Archive), scratch, true); err != nil {
+		return fmt.Errorf("cannot unpack this machine's entry: %w", err)
+	}
+	top, err := os.ReadDir(scratch)
+	if err != nil {
+		return err
+	}
+	if len(top) != 1 || top[0].Name() != name {
+		return fmt.Errorf("this machine's entry must contain only %q", name)
+	}
+	return os.Rename(filepath.Join(scratch, name), filepath.Join(files, name))
+}

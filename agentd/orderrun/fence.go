@@ -1,0 +1,162 @@
+package orderrun
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Fence says from where a limited key may fetch files (R37).
+//
+// A path is resolved first, and then opened one name at a time without following a symlink. A symlink that appears in between
+// therefore leads nowhere. The agent's directories are recognized by their inodes, so a bind mount does not hide them.
+type Fence struct {
+	Below  []string `json:"below"`
+	Except []string `json:"except"` // the agent's directories
+}
+
+// FenceFor returns nil for a key that may fetch anything.
+func FenceFor(by wire.Signer, agentDirs ...string) *Fence {
+	if !by.Confined() {
+		return nil
+	}
+	return &Fence{Below: by.Limits.Fetch, Except: agentDirs}
+}
+
+// fencedFetch takes the place of plan.Fetch, so that an older carrier fetches nothing after a rollback.
+type fencedFetch struct {
+	Fence
+	Paths []wire.Exact `json:"paths"`
+}
+
+var (
+	// errOutside does not tell what exists behind a symlink.
+	errOutside    = errors.New("there is no such file below the directories of --allow-fetch")
+	errAgentFiles = errors.New("a limited key may not fetch from the agent's directory")
+	errSpecial    = errors.New("it is neither a regular file nor a directory")
+)
+
+// Open opens a regular file or a directory inside the fence.
+func (f *Fence) Open(path string) (*os.File, error) {
+	file, err := f.resolveAndOpen(path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return file, nil
+}
+
+func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
+	resolved, err := filepath.EvalSymlinks(filepath.Clean(path))
+	if err != nil {
+		return nil, errOutside
+	}
+	for _, dir := range f.Below {
+		isAbove := func(other string) bool { return other != dir && signerfile.IsBelow(dir, other) }
+		if slices.ContainsFunc(f.Below, isAbove) { // it could be a symlink out of the other directory
+			continue
+		}
+		if top, err := resolveOwnSymlinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
+			return f.openResolved(resolved)
+		}
+	}
+	return nil, errOutside
+}
+
+// maxSymlinks is how many symlinks Linux follows in one path.
+const maxSymlinks = 40
+
+// resolveOwnSymlinks resolves an absolute path, but follows only the symlinks of root and of the agent's account. Another account
+// could otherwise replace an allowed directory with a symlink to any place.
+func resolveOwnSymlinks(path string) (string, error) {
+	resolved, symlinks := "/", 0
+	for path != "" {
+		name, rest, _ := strings.Cut(path, "/")
+		path = rest
+		next := filepath.Join(resolved, name)
+		info, err := os.Lstat(next)
+		if err != nil {
+			return "", err
+		}
+		if info.Mode().Type() != fs.ModeSymlink {
+			resolved = next
+			continue
+		}
+		symlinks++
+		target, err := readOwnSymlink(next, info)
+		if err != nil || symlinks > maxSymlinks {
+			return "", errOutside
+		}
+		if filepath.IsAbs(target) {
+			resolved = "/"
+		}
+		path = target + "/" + path
+	}
+	return resolved, nil
+}
+
+// readOwnSymlink also asks who owns the symlink's directory, because that account can exchange the symlink at any time.
+func readOwnSymlink(path string, symlink fs.FileInfo) (string, error) {
+	isOwn := func(info fs.FileInfo) bool {
+		owner := int(info.Sys().(*syscall.Stat_t).Uid)
+		return owner == 0 || owner == os.Geteuid()
+	}
+	if dir, err := os.Lstat(filepath.Dir(path)); err != nil || !isOwn(dir) || !isOwn(symlink) {
+		return "", errOutside
+	}
+	return os.Readlink(path)
+}
+
+// openResolved opens an absolute path that has no symlink.
+func (f *Fence) openResolved(path string) (*os.File, error) {
+	if err := f.check(os.Lstat(path)); err != nil { // opening a device can have an effect
+		return nil, err
+	}
+	const flags = unix.O_RDONLY | unix.O_NOFOLLOW | unix.O_NONBLOCK | unix.O_NOCTTY | unix.O_CLOEXEC
+	file, err := os.OpenFile("/", flags, 0)
+	if err != nil {
+		return nil, err
+	}
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		mode := flags
+		if filepath.Join(file.Name(), name) != path {
+			mode |= unix.O_DIRECTORY | searchOnly
+		}
+		fd, err := unix.Openat(int(file.Fd()), name, mode, 0)
+		file.Close()
+		if err != nil {
+			return nil, err
+		}
+		file = os.NewFile(uintptr(fd), filepath.Join(file.Name(), name))
+		if err := f.check(file.Stat()); err != nil {
+			file.Close()
+			return nil, err
+		}
+	}
+	return file, nil
+}
+
+// check judges one step of a path, given the results of a Stat.
+func (f *Fence) check(info fs.FileInfo, err error) error {
+	if err != nil || info.Mode().IsRegular() {
+		return err
+	}
+	if !info.IsDir() {
+		return errSpecial
+	}
+	for _, dir := range f.Except {
+		if own, err := os.Stat(dir); err == nil && os.SameFile(own, info) {
+			return errAgentFiles
+		}
+	}
+	return nil
+}

@@ -1,0 +1,42 @@
+package orderrun
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Keys names the signer and the author of an order. A download or the wait for a window can take days, so the carrier
+// looks at them again before the command begins.
+type Keys struct {
+	Data         wire.Exact        `json:"data"` // the agent's directory
+	Audience     string            `json:"audience"`
+	Fingerprints []string          `json:"fingerprints"`
+	Release      *wire.ReleaseMark `json:"release"`
+}
+
+// keyEnded implements machine. Signers that cannot be read end nothing.
+func (h *host) keyEnded(ctx context.Context) bool {
+	k := h.plan.Keys
+	if k == nil {
+		return false
+	}
+	all, unreadable := signers.Readable(string(k.Data))
+	read := func() ([]wire.Signer, error) { return all, unreadable }
+	now := time.Now()
+	if slices.ContainsFunc(all, func(key wire.Signer) bool {
+		return slices.Contains(k.Fingerprints, key.Fingerprint) && !key.End().IsZero()
+	}) {
+		now = now.Add(h.clockLag(ctx))
+	}
+	return slices.ContainsFunc(k.Fingerprints, func(fingerprint string) bool {
+		err := order.CheckAuthor(read, k.Audience, fingerprint, k.Release, order.Clocks{Machine: now, Plane: now})
+		why, isNotStarted := errors.AsType[*order.NotStarted](err)
+		return isNotStarted && why.State == wire.OrderRefused
+	})
+}

@@ -1,0 +1,292 @@
+package orderrun
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/agentd/clock"
+	"fleet.example/fleet/agentd/hostshutdown"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// ExitNotRun is the exit code of an order whose command has not run.
+const ExitNotRun = wire.ExitNotRun
+
+// Question is the argument with which the carrier of any version says whether it knows phases: it exits with 0 if so.
+const Question = "--knows-phases"
+
+// maxPlan limits the size of shim.CarryFile, in bytes.
+const maxPlan = 4 << 20
+
+// plan is the content of shim.CarryFile. Later versions of agentd must be able to read it.
+type plan struct {
+	URL        string            `json:"url"`
+	Pin        string            `json:"pin"`
+	Proxy      string            `json:"proxy"`
+	NoProxy    string            `json:"no_proxy"`
+	ProxyRoots string            `json:"proxy_roots"`
+	Files      *wire.OrderFiles  `json:"files"`
+	Each       *entry            `json:"each,omitempty"`
+	GuardFiles bool              `json:"guarded,omitempty"` // see wire.Order
+	Enter      bool              `json:"enter"`             // the command starts in the directory of the files
+	Fetch      []wire.Exact      `json:"fetch"`
+	Fenced     *fencedFetch      `json:"fenced_fetch,omitempty"`
+	OnlyFetch  bool              `json:"only_fetch,omitempty"`
+	Phases     *wire.OrderPhases `json:"phases"`
+	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
+	Window     wire.DailyWindow  `json:"window,omitzero"`
+	Checks     *Checks           `json:"checks,omitempty"`
+	Keys       *Keys             `json:"keys,omitempty"`
+}
+
+// Format implements fmt.Formatter, because a plan contains secrets.
+func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
+
+// hasFiles reports whether the order has a directory of files.
+func (p *plan) hasFiles() bool { return p.Files != nil || p.Each != nil }
+
+// Setting is what a carrier needs besides the order. The pointers can be nil.
+type Setting struct {
+	Each   []byte // the decrypted archive of wire.Order.Each
+	Route  depot.Route
+	Expiry time.Time // takes the place of wire.Order.ExpiresAt
+	Fence  *Fence
+	Checks *Checks
+	Keys   *Keys
+}
+
+// PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases.
+func PlanFor(o *wire.Order, s Setting) []byte {
+	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
+		return nil
+	}
+	p := plan{Phases: o.Phases, Window: o.Window, Checks: s.Checks, Keys: s.Keys, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
+	if o.Each != nil {
+		p.Each = &entry{o.Each.Name, s.Each}
+	}
+	if d := o.Depot; d != nil {
+		p.URL = d.URL
+		p.Pin = d.Pin
+		p.Proxy = s.Route.Proxy.URL.Reveal()
+		p.NoProxy = s.Route.Proxy.NoProxy
+		p.ProxyRoots = s.Route.ProxyRoots
+		p.Files = d.Files
+		p.Fetch = d.Fetch
+		p.OnlyFetch = order.OnlyFetches(o)
+	}
+	if s.Fence != nil && len(p.Fetch) > 0 {
+		p.Fenced = &fencedFetch{*s.Fence, p.Fetch}
+		p.Fetch = nil
+	}
+	if o.Phases != nil || !o.NotBefore.IsZero() || !o.Window.IsZero() { // for other orders, the expiry limits only the claim
+		p.StartBy = s.Expiry
+	}
+	text, err := json.Marshal(p)
+	if err != nil {
+		panic(err) // cannot happen: the plan has only strings, numbers and a time that comes from JSON
+	}
+	return text
+}
+
+// Session is the session in which a carrier runs.
+type Session struct {
+	Dir    string
+	Cgroup string // the directory of the session's cgroup, or ""
+	Stderr io.Writer
+	// Reach asks agentd to report the order's phase and to try the plane or a depot (see wire.PathOrderReach).
+	Reach func(context.Context, wire.OrderReach) error
+	// Status asks agentd for its status.
+	Status func(context.Context) (wire.AgentStatus, error)
+}
+
+// Main carries out the order of a session, and returns its exit code. It may replace the process instead.
+func Main(s Session) int {
+	h := &host{Session: s, clock: clock.New(clock.Machine())}
+	if err := h.open(); err != nil {
+		h.say("cannot read the order: %v", err)
+		return ExitNotRun // without a result, so agentd tries again and then gives the order up
+	}
+	defer h.stopOnInterrupt()()
+	c := conductor{state: h.load(), machine: h, phases: h.plan.Phases, startBy: h.plan.StartBy, window: h.plan.Window, checks: h.plan.Checks}
+	c.timeout = time.Duration(h.config.TimeoutS * float64(time.Second))
+	if c.phases != nil {
+		c.boot = cmp.Or(hostshutdown.BootID(), rand.Text()) // without an ID, every new carrier counts as a boot
+	}
+	result := c.conduct()
+	if result == nil {
+		return h.runCommand()
+	}
+	if len(h.plan.Fetch) > 0 && c.Phase != wire.PhaseDownload {
+		h.fetchAfterPhases(result)
+	}
+	if result.Phase == wire.PhaseDownload && !h.plan.hasFiles() {
+		result.Phase = ""
+	}
+	shim.FlushOutput(h.Dir)
+	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 30 * time.Second}
+	for result.Write(filepath.Join(h.Dir, shim.ResultFile)) != nil && shim.Unfinished(h.Dir) {
+		time.Sleep(pauses.Next())
+	}
+	return result.Exit
+}
+
+// open reads the order, and completes the environment.
+func (h *host) open() error {
+	text, err := durable.ReadPrivate(filepath.Join(h.Dir, shim.CarryFile), maxPlan)
+	if err != nil {
+		return err
+	}
+	if json.Unmarshal(text, &h.plan) != nil {
+		return errors.New("it is damaged")
+	}
+	if h.plan.Fenced != nil {
+		h.plan.Fetch = h.plan.Fenced.Paths
+	}
+	if h.config, err = shim.ReadSaved(h.Dir); err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	h.shim = filepath.Join(filepath.Dir(self), "agentd-shim")
+	if h.plan.hasFiles() {
+		os.Setenv("FLEET_FILES", filepath.Join(h.Dir, shim.FilesDir))
+	}
+	if h.plan.hasFiles() && h.plan.Enter {
+		os.Setenv("PWD", h.cwd())
+	}
+	if e := h.plan.Each; e != nil {
+		os.Setenv("FLEET_EACH", filepath.Join(h.Dir, shim.FilesDir, string(e.Name)))
+	}
+	if h.plan.hasFiles() && h.plan.GuardFiles {
+		dropRelativePaths()
+	}
+	h.env = os.Environ()
+	if h.plan.Phases != nil { // package hostshutdown must find its programs, whatever PATH the order has
+		os.Setenv("PATH", "/usr/sbin:/usr/bin:/sbin:/bin:"+os.Getenv("PATH"))
+	}
+	return nil
+}
+
+// stopOnInterrupt takes the interrupt of an attached client for a request to stop, until release() is called.
+func (h *host) stopOnInterrupt() (release func()) {
+	interrupts := make(chan os.Signal, 1)
+	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGQUIT)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for range interrupts {
+			shim.RecordStop(h.Dir, wire.OrderKilled, time.Now())
+		}
+	}()
+	return func() {
+		signal.Stop(interrupts)
+		close(interrupts)
+		<-done
+	}
+}
+
+// runCommand runs the command of an order without phases.
+func (h *host) runCommand() int {
+	if err := errors.Join(shim.BeginCommand(h.Dir), os.Remove(filepath.Join(h.Dir, shim.CarryFile))); err != nil {
+		h.say("the command has not run, because its start cannot be recorded: %v", err)
+		return ExitNotRun
+	}
+	if stops := h.stops(); len(stops) > 0 {
+		shim.RecordCutOff(h.Dir, stops[0])
+		return wire.ExitCutOff
+	}
+	if h.plan.hasFiles() {
+		h.save(state{Phase: wire.PhaseScript}) // only for the report
+	}
+	status, failure := h.startCommand()
+	if failure != nil {
+		h.say("cannot start %s: %v", h.config.Argv[0], failure)
+	}
+	if len(h.plan.Fetch) > 0 {
+		complete := h.fetch(shim.ReadCutOff(h.Dir))
+		succeeded := failure == nil && status == 0 && shim.ReadCutOff(h.Dir) == ""
+		if succeeded && !complete {
+			return h.recordFailedFetch()
+		}
+	}
+	if failure != nil {
+		return failure.exit()
+	}
+	return exitLike(status)
+}
+
+// startCommand replaces this process with the command, unless files must be fetched after it.
+func (h *host) startCommand() (status syscall.WaitStatus, _ *cannotStart) {
+	argv, failure := h.command(wire.PhaseScript)
+	if failure != nil {
+		return 0, failure
+	}
+	if err := os.Chdir(h.cwd()); err != nil {
+		return 0, &cannotStart{err}
+	}
+	program, err := exec.LookPath(argv[0])
+	if errors.Is(err, exec.ErrDot) { // the order's PATH asks for it
+		err = nil
+	}
+	if err == nil && len(h.plan.Fetch) == 0 {
+		err = shim.StartLikeShell(program, argv, shim.Exec)
+	}
+	if err == nil {
+		status, err = run(program, argv)
+	}
+	if err != nil {
+		return 0, &cannotStart{err}
+	}
+	return status, nil
+}
+
+// run waits for the command. A signal that ends the job reaches the command by itself, and must leave this process
+// time to pack.
+func run(program string, argv []string) (syscall.WaitStatus, error) {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT)
+	var process *os.Process
+	err := shim.StartLikeShell(program, argv, func(path string, argv []string) (err error) {
+		process, err = os.StartProcess(path, argv, &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	state, err := process.Wait()
+	if err != nil {
+		return 0, err
+	}
+	return state.Sys().(syscall.WaitStatus), nil
+}
+
+// exitLike returns the command's exit code as a shell reports it. If a signal of a shutdown has ended the command, it
+// ends this process too, because agentd recognizes a shutdown by that.
+func exitLike(status syscall.WaitStatus) int {
+	if !status.Signaled() {
+		return status.ExitStatus()
+	}
+	if sig := status.Signal(); sig == syscall.SIGTERM || sig == syscall.SIGHUP || sig == syscall.SIGKILL {
+		signal.Reset(sig)
+		syscall.Kill(os.Getpid(), sig)
+		time.Sleep(time.Second) // another thread gets the signal
+	}
+	return 128 + int(status.Signal())
+}

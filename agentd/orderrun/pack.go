@@ -1,0 +1,111 @@
+package orderrun
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot/filearchive"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// fits returns an error unless a directory's file system has space for "size" bytes, and for as many again up to 256 MiB.
+func fits(dir string, size int64) error {
+	var st unix.Statfs_t
+	if unix.Statfs(dir, &st) != nil || st.Blocks == 0 { // a file system without a limit reports no blocks
+		return nil
+	}
+	free := int64(uint64(st.Bavail) * uint64(st.Bsize))
+	if needed := size + min(size, 256<<20); free < needed {
+		return fmt.Errorf("the agent's disk has %d MiB free, and %d MiB are needed", free>>20, needed>>20+1)
+	}
+	return nil
+}
+
+// fetch packs the files to fetch for an order that has ended with this code, unless a person has cancelled it. It reports
+// whether the archive has all files.
+func (h *host) fetch(code string) (complete bool) {
+	if code == wire.OrderStopped {
+		h.say("no files are fetched, because the order was cancelled")
+		return false
+	}
+	return pack(h.Dir, &h.plan, h.Stderr)
+}
+
+// fetchAfterPhases adds a warning to a success if files are missing.
+func (h *host) fetchAfterPhases(result *shim.Result) {
+	complete := false
+	if err := os.Chdir(h.cwd()); err != nil {
+		h.say("cannot fetch: %v", err)
+	} else {
+		complete = h.fetch(result.Code)
+	}
+	// The agent learns from the other warning that it must keep no health check.
+	if !complete && result.Exit == 0 && result.Warning != wire.WarningCheckNotKept {
+		result.Warning = wire.OrderFetchFailed
+	}
+}
+
+// recordFailedFetch returns the exit code of an order whose command has succeeded, and whose files are missing. Only an order
+// without a command fails, because a retry would run the command again.
+func (h *host) recordFailedFetch() int {
+	result := shim.Result{Warning: wire.OrderFetchFailed}
+	if h.plan.OnlyFetch {
+		result = shim.Result{Exit: 1, Code: wire.OrderFetchFailed}
+	}
+	if err := result.Write(filepath.Join(h.Dir, shim.ResultFile)); err != nil {
+		h.say("cannot record that files are missing: %v", err)
+	}
+	return result.Exit
+}
+
+// pack writes the archive of the files to fetch, and prints what it cannot pack.
+func pack(dir string, p *plan, stderr io.Writer) (complete bool) {
+	complete = true
+	failed := func(err error) {
+		complete = false
+		fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err)
+	}
+	unfinished := filepath.Join(dir, shim.PackingFile)
+	os.Remove(unfinished) // an earlier carrier may have left it
+	err := writeArchive(unfinished, p, failed)
+	if err == nil {
+		err = os.Rename(unfinished, filepath.Join(dir, shim.FetchedFile))
+	}
+	if err != nil {
+		failed(err)
+	}
+	return complete
+}
+
+func writeArchive(path string, p *plan, failed func(error)) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	buffered := bufio.NewWriterSize(file, 256<<10)
+	packer := filearchive.NewPacker(buffered)
+	packer.Failed = failed
+	packer.Fits = func(size int64) error { return fits(path, size) }
+	if p.Fenced != nil {
+		packer.Open = p.Fenced.Open
+	}
+	for _, path := range p.Fetch {
+		if err = packer.Add(string(path)); err != nil {
+			break
+		}
+	}
+	if errors.Is(err, filearchive.ErrTooLarge) {
+		err = packer.Fail(err)
+	}
+	if err == nil {
+		err = errors.Join(packer.Close(), buffered.Flush())
+	}
+	return errors.Join(err, file.Close())
+}

@@ -1,0 +1,369 @@
+package orderrun
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/agentd/hostshutdown"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// maxStarts is how often the undo starts, and how often a reboot is requested.
+	maxStarts = 3
+	// maxBoots is the number of unplanned boots at which a verification has failed.
+	maxBoots = 3
+	// stopsEvery is how often the carrier looks for requests to stop.
+	stopsEvery = 200 * time.Millisecond
+	// shutdownEvery is how often it looks at a shutdown that it waits for, and shutdownWithin is how long it waits.
+	shutdownEvery  = 2 * time.Second
+	shutdownWithin = hostshutdown.Soon + 5*time.Minute
+	// reportWithin is how long a step that can take the machine away waits for the plane to learn of it.
+	reportWithin = 5 * time.Second
+)
+
+// machine is what the phases act on. The name of a step is wire.PhaseScript, PhaseVerify, PhaseUndo,
+// PhaseUndoVerify or stepCheck.
+type machine interface {
+	// prepare puts the files and scripts on the disk.
+	prepare(ctx context.Context) error
+	save(state) error
+	// run runs a step until it ends, the context ends, or the limit has passed. A limit of 0 is none.
+	run(ctx context.Context, step string, limit time.Duration) shim.Result
+	// runQuietly is like run, but a step that succeeds adds nothing to the output.
+	runQuietly(ctx context.Context, step string, limit time.Duration) shim.Result
+	// lastResult returns how the last run of a step has ended, if that is known. forget makes it unknown.
+	lastResult(step string) (shim.Result, bool)
+	forget(step string)
+	// reach makes agentd report the phase, and returns nil if the plane has answered a new process.
+	reach(ctx context.Context) error
+	// reachDepot does the same for the order's depot. It returns nil if the order has none.
+	reachDepot(ctx context.Context) error
+	reboot(ctx context.Context, despiteInhibitors bool) error
+	// inhibitors names the programs that block a shutdown, or returns "".
+	inhibitors() string
+	booting() bool
+	shutdownPending() bool
+	shutdownUnderway() bool
+	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
+	clockLag(ctx context.Context) time.Duration
+	zone() *time.Location
+	// keyEnded reports whether the machine no longer accepts the signer or the author of the order.
+	keyEnded(ctx context.Context) bool
+	// slept reports whether the machine has slept since the last call.
+	slept() bool
+	// stops returns the causes of the requests to stop so far. It is safe for concurrent use.
+	stops() []string
+	// say adds a line to the order's output.
+	say(format string, args ...any)
+}
+
+// state is the content of shim.PhaseFile. Later versions of agentd must be able to read it.
+type state struct {
+	Phase  string `json:"phase"`
+	Starts int    `json:"starts,omitempty"` // how often the phase has started its step or requested its reboot
+	Boot   string `json:"boot,omitempty"`   // the boot in which the last step or verification began
+	Boots  int    `json:"boots,omitempty"`  // the unplanned boots during this verification and its soak
+	Failed string `json:"failed,omitempty"` // the phase that has failed first
+	Exit   int    `json:"exit,omitempty"`   // the exit code for that failure
+	Cause  string `json:"cause,omitempty"`  // see wire.OrderRecord.Cause
+}
+
+// conductor takes an order through its phases.
+type conductor struct {
+	state
+	machine machine
+	phases  *wire.OrderPhases // nil if the order has only files
+	timeout time.Duration     // of the script and of the undo, or 0
+	startBy time.Time         // the script must begin before this time, unless it is zero
+	window  wire.DailyWindow
+	checks  *Checks // nil unless the order is that of a release
+	boot    string  // the current boot
+
+	result *shim.Result // nil until the order has ended
+}
+
+// conduct returns the result of the order. It returns nil if the order has no phases, and its command is due.
+func (c *conductor) conduct() *shim.Result {
+	for c.result == nil && (c.phases != nil || c.Phase == wire.PhaseDownload) {
+		c.runPhase()
+	}
+	return c.result
+}
+
+func (c *conductor) runPhase() {
+	ctx, release := c.untilStopped()
+	defer release()
+	switch c.Phase {
+	case wire.PhaseDownload:
+		c.download(ctx)
+	case wire.PhaseScript:
+		c.script(ctx)
+	case wire.PhaseReboot, wire.PhaseUndoReboot:
+		c.awaitBoot(ctx)
+	case wire.PhaseUndo:
+		c.undo(ctx)
+	default:
+		c.verify(ctx)
+	}
+}
+
+func (c *conductor) undoing() bool { return wire.PhaseRank(c.Phase) >= wire.PhaseRank(wire.PhaseUndo) }
+
+var errStopped = errors.New("a person has stopped the order")
+
+// untilStopped returns the context of the current phase. The first request to stop ends the phases before the undo, and
+// the second one ends the others.
+func (c *conductor) untilStopped() (_ context.Context, release func()) {
+	tolerated := 0
+	if c.undoing() {
+		tolerated = 1
+	}
+	ctx, cancel := context.WithCancelCause(context.Background())
+	look := func() {
+		if len(c.machine.stops()) > tolerated {
+			cancel(errStopped)
+		}
+	}
+	look()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for pause(ctx, stopsEvery) == nil {
+			look()
+		}
+	}()
+	return ctx, func() {
+		cancel(nil)
+		<-done
+	}
+}
+
+// pause returns after the time, or with the cause of the context's end. It does not count sleep.
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return context.Cause(ctx)
+}
+
+// enter begins another phase.
+func (c *conductor) enter(phase string) {
+	c.Phase = phase
+	c.Starts = 0
+	c.keep()
+}
+
+// keep saves a state whose loss is safe.
+func (c *conductor) keep() {
+	if err := c.machine.save(c.state); err != nil {
+		c.machine.say("cannot record the phase %s: %v", c.Phase, err)
+	}
+}
+
+// download brings the files, and then waits until the command can begin.
+func (c *conductor) download(ctx context.Context) {
+	inTime := ctx
+	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
+		var cancel func()
+		inTime, cancel = context.WithDeadline(ctx, c.deadline(ctx))
+		defer cancel()
+	}
+	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
+		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired during its download"))
+	} else if err != nil {
+		c.notRun(ctx, "", err)
+	} else if c.phases != nil {
+		c.awaitWindow(ctx) // the plane can tell this wait from a command that runs
+		c.enter(wire.PhaseScript)
+	} else if c.mayBegin(ctx) {
+		c.Phase = wire.PhaseScript
+	}
+}
+
+// mayBegin waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
+func (c *conductor) mayBegin(ctx context.Context) bool {
+	c.awaitWindow(ctx)
+	c.outlast(ctx, c.machine.shutdownPending)
+	expired := !c.startBy.IsZero() && time.Until(c.deadline(ctx)) <= 0
+	switch {
+	case ctx.Err() != nil:
+		c.notRun(ctx, "", errStopped)
+	case expired:
+		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
+	case c.machine.keyEnded(ctx):
+		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the key that wrote or signed it has ended"))
+	}
+	return c.result == nil
+}
+
+// notRun ends an order that has changed nothing.
+func (c *conductor) notRun(ctx context.Context, code string, why error) {
+	c.result = &shim.Result{Exit: ExitNotRun, Code: code, Phase: c.Phase}
+	if failure, ok := errors.AsType[*cannotStart](why); ok {
+		c.result.Exit = failure.exit()
+		c.result.Phase = wire.PhaseScript
+	}
+	if ctx.Err() != nil {
+		why = errStopped
+		c.result.Exit = wire.ExitCutOff
+		c.result.Code = c.machine.stops()[0]
+	}
+	c.machine.say("the command has not run, because %v", why)
+}
+
+// outlast waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
+// that has been called off.
+func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff bool) {
+	deadline := time.Now().Add(shutdownWithin)
+	for going() {
+		if pause(ctx, shutdownEvery) != nil || time.Now().After(deadline) {
+			return false
+		}
+		calledOff = true
+	}
+	return calledOff
+}
+
+// report gives the plane a chance to learn the phase.
+func (c *conductor) report(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reportWithin)
+	defer cancel()
+	c.machine.reach(ctx)
+}
+
+// noteStart records that the phase starts its step or requests its reboot once more.
+func (c *conductor) noteStart() error {
+	c.Starts++
+	c.Boot = c.boot
+	return c.machine.save(c.state)
+}
+
+func (c *conductor) script(ctx context.Context) {
+	r, known := c.machine.lastResult(wire.PhaseScript)
+	switch {
+	case c.Starts == 0:
+		c.report(ctx)
+		if !c.mayBegin(ctx) {
+			return
+		}
+		if err := c.noteStart(); err != nil {
+			c.notRun(ctx, "", fmt.Errorf("its start cannot be recorded: %w", err))
+			return
+		}
+		r = c.machine.run(ctx, wire.PhaseScript, c.timeout)
+	case !known:
+		r = shim.Result{Exit: wire.ExitCutOff, Code: wire.OrderInterrupted}
+	}
+	switch {
+	case r.Unstarted:
+		c.result = &shim.Result{Exit: r.Exit, Phase: c.Phase}
+	case r.Exit != 0:
+		c.fail(ctx, r.Exit, stepError("the script", r))
+	default:
+		c.afterChange(wire.PhaseReboot)
+	}
+}
+
+func (c *conductor) undo(ctx context.Context) {
+	r, known := c.machine.lastResult(wire.PhaseUndo)
+	if c.Starts == 0 || !known {
+		c.outlast(ctx, c.machine.shutdownUnderway)
+		switch {
+		case ctx.Err() != nil:
+			c.fail(ctx, c.Exit, errStopped)
+			return
+		case c.Starts == maxStarts:
+			c.fail(ctx, c.Exit, fmt.Errorf("the undo was cut off %d times", maxStarts))
+			return
+		}
+		c.machine.say("undoing the change")
+		c.machine.forget(wire.PhaseUndo)
+		c.noteStart() // an undo that is not counted is better than none
+		r = c.machine.run(ctx, wire.PhaseUndo, c.timeout)
+	}
+	switch {
+	case interrupted(r), r.Exit != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
+		c.machine.forget(wire.PhaseUndo)
+	case r.Exit != 0:
+		c.fail(ctx, c.Exit, stepError("the undo", r))
+	default:
+		c.afterChange(wire.PhaseUndoReboot)
+	}
+}
+
+// interrupted reports whether a step was cut off by neither a person nor its time limit.
+func interrupted(r shim.Result) bool {
+	return r.Code == wire.OrderShutDown || r.Code == wire.OrderInterrupted
+}
+
+// stepError describes a step that has failed.
+func stepError(what string, r shim.Result) error {
+	switch {
+	case r.Code == wire.OrderTimedOut:
+		return fmt.Errorf("%s has reached its time limit", what)
+	case r.Code != "":
+		return fmt.Errorf("%s was cut off (%s)", what, r.Code)
+	}
+	return fmt.Errorf("%s has exited with %d", what, r.Exit)
+}
+
+// afterChange goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
+func (c *conductor) afterChange(reboot string) {
+	if c.phases.Reboot || c.machine.shutdownPending() {
+		c.enter(reboot)
+	} else {
+		c.enterVerification()
+	}
+}
+
+func (c *conductor) enterVerification() {
+	c.Boot = c.boot
+	c.Boots = 0
+	if c.undoing() {
+		c.machine.say("verifying the undo")
+		c.enter(wire.PhaseUndoVerify)
+	} else {
+		c.machine.say("verifying the change")
+		c.enter(wire.PhaseVerify)
+	}
+}
+
+// fail starts the undo, or ends the order.
+func (c *conductor) fail(ctx context.Context, exit int, why error) {
+	stopped := ctx.Err() != nil
+	if stopped {
+		why = errStopped
+		exit = wire.ExitCutOff
+	}
+	c.machine.say("%v", why)
+	if c.Phase == wire.PhaseUndoVerify {
+		c.end(wire.OrderUndoFailed, "the undo has run, but its verification has failed, so the machine may be in any state")
+		return
+	}
+	if c.undoing() {
+		c.end(wire.OrderUndoFailed, "the undo has failed, so the machine may be in any state")
+		return
+	}
+	c.Failed = c.Phase
+	c.Exit = exit
+	c.Cause = causeOf(why)
+	switch {
+	case c.phases.Undo != nil:
+		c.enter(wire.PhaseUndo)
+	case stopped:
+		c.end(c.machine.stops()[0], "the order has no undo, so the change stays")
+	default:
+		c.end(wire.OrderUnverified, "the order has no undo, so the change stays")
+	}
+}
+
+// end ends an order that has failed.
+func (c *conductor) end(code, line string) {
+	c.machine.say("%s", line)
+	c.result = &shim.Result{Exit: c.Exit, Code: code, Phase: c.Failed, Warning: c.Cause}
+}

@@ -1,0 +1,81 @@
+package orderrun
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// inhibitedWithin is how long programs can hold a reboot back. The rest of shutdownWithin is for the reboot itself.
+const inhibitedWithin = shutdownWithin - 5*time.Minute
+
+func (c *conductor) awaitBoot(ctx context.Context) {
+	if c.Boot != c.boot {
+		c.machine.say("the machine has booted")
+	} else if err := c.reboot(ctx); err != nil {
+		c.fail(ctx, exitUnverified, err)
+		return
+	}
+	c.enterVerification()
+}
+
+// reboot waits for the machine to go down. It returns nil only if a shutdown that a script has requested is called off.
+func (c *conductor) reboot(ctx context.Context) error {
+	c.machine.say("waiting for the reboot")
+	c.report(ctx)
+	inTime, cancel := context.WithTimeout(ctx, shutdownWithin)
+	defer cancel()
+	going := c.machine.shutdownPending
+	if c.phases.Reboot && ctx.Err() == nil {
+		going = func() bool { return true } // not every system shows that it shuts down
+		if err := c.requestReboot(ctx); err != nil && !c.machine.shutdownUnderway() {
+			return fmt.Errorf("cannot reboot: %w", err)
+		}
+	}
+	c.outlast(inTime, going)
+	if ctx.Err() != nil || going() {
+		return fmt.Errorf("the machine has not rebooted within %v", shutdownWithin)
+	}
+	return nil
+}
+
+// requestReboot waits for the inhibitors, and then requests the reboot. It begins again if the request is refused because
+// a program has taken a lock in between.
+func (c *conductor) requestReboot(ctx context.Context) error {
+	deadline := time.Now().Add(inhibitedWithin)
+	for c.Starts < maxStarts {
+		inhibited, err := c.awaitInhibitors(ctx, deadline)
+		if err != nil {
+			return err
+		}
+		if err := c.noteStart(); err != nil {
+			return err
+		}
+		err = c.machine.reboot(ctx, inhibited)
+		if err == nil || inhibited || c.machine.inhibitors() == "" {
+			return err
+		}
+	}
+	return fmt.Errorf("%d requests have caused no new boot", maxStarts)
+}
+
+// awaitInhibitors returns when no program blocks a shutdown, or at the deadline. It reports whether one still does.
+func (c *conductor) awaitInhibitors(ctx context.Context, deadline time.Time) (inhibited bool, _ error) {
+	named := ""
+	for {
+		holders := c.machine.inhibitors()
+		switch {
+		case holders == "":
+			return false, nil
+		case !time.Now().Before(deadline):
+			c.machine.say("rebooting after %v, although shutdowns are still blocked by %s", inhibitedWithin, holders)
+			return true, nil
+		case holders != named:
+			c.machine.say("the reboot waits, because shutdowns are blocked by %s", holders)
+			named = holders
+		}
+		if err := pause(ctx, shutdownEvery); err != nil {
+			return false, err
+		}
+	}
+}

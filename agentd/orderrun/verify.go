@@ -1,0 +1,222 @@
+package orderrun
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// tryEvery is the time between the starts of two tries, and tryWithin limits one try.
+	tryEvery  = 5 * time.Second
+	tryWithin = time.Minute
+	// firstReachPause grows to tryEvery. It is short, because agentd opens its socket a moment after a boot.
+	firstReachPause = 250 * time.Millisecond
+	// bootEvery is how often the carrier asks whether the boot has finished.
+	bootEvery = time.Second
+	// depotWithin is how long the depot has for an answer.
+	depotWithin = 15 * time.Second
+	// exitUnverified is the exit code of an order whose script has succeeded, and whose reboot or verification has not.
+	exitUnverified = 1
+)
+
+var (
+	errSlept      = errors.New("the machine has slept")
+	errUnreached  = errors.New("the machine has not reached the plane")
+	errNotPassed  = errors.New("the verification has not passed")
+	errSoakFailed = errors.New("the verification has failed")
+	errBooted     = errors.New("the machine has booted")
+)
+
+// causeOf returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
+func causeOf(failure error) string {
+	switch {
+	case errors.Is(failure, errUnreached):
+		return wire.CauseNoPlane
+	case errors.Is(failure, errNotPassed), errors.Is(failure, errSoakFailed):
+		return wire.CauseVerifyFailed
+	case errors.Is(failure, errBooted):
+		return wire.CauseBootLoop
+	}
+	return ""
+}
+
+// verify runs a verification with its soak. It returns without a change of the phase if both must begin again.
+func (c *conductor) verify(ctx context.Context) {
+	if c.Boot != c.boot {
+		c.Boot = c.boot
+		c.Boots++
+		c.keep()
+		c.machine.say("the machine has booted, so the verification begins again")
+	}
+	if c.Boots >= maxBoots {
+		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during the verification", errBooted, c.Boots))
+		return
+	}
+	c.machine.slept()
+	var warning string
+	err := c.prove(ctx)
+	if err == nil {
+		warning, err = c.tryCheck(ctx)
+	}
+	switch {
+	case errors.Is(err, errSlept):
+		c.machine.say("the machine has slept, so the verification begins again")
+	case err != nil && c.outlast(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
+	case errors.Is(err, errUnreached) && c.checks != nil: // the plane can cause this, so it must not end a version (R53)
+		c.fail(ctx, wire.ExitPlaneUnreached, err)
+	case err != nil:
+		c.fail(ctx, exitUnverified, err)
+	case c.undoing():
+		c.end(wire.OrderUndone, "the change is undone")
+	default:
+		ofDepot := c.depotWarning(ctx)
+		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
+		c.machine.say("the change is verified")
+	}
+}
+
+// depotWarning returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
+// machine still gets orders.
+func (c *conductor) depotWarning(ctx context.Context) string {
+	try, cancel := context.WithTimeout(ctx, depotWithin)
+	defer cancel()
+	err := c.machine.reachDepot(try)
+	if err == nil || ctx.Err() != nil {
+		return ""
+	}
+	if try.Err() != nil {
+		err = fmt.Errorf("the depot has not answered within %v", depotWithin)
+	}
+	c.machine.say("warning: %v", err)
+	return wire.WarningDepotUnreachable
+}
+
+func (c *conductor) prove(ctx context.Context) error {
+	deadline := time.Now().Add(c.within())
+	if c.phases.Risky() {
+		c.awaitEndOfBoot(ctx)
+	}
+	if err := c.reachBy(ctx, deadline); err != nil {
+		return err
+	}
+	if err := c.passBy(ctx, deadline); err != nil {
+		return err
+	}
+	if c.undoing() || c.phases.Soak() == 0 {
+		return nil
+	}
+	if err := c.soak(ctx); err != nil {
+		return err
+	}
+	return c.reachBy(ctx, time.Now().Add(c.within())) // a change can cut the network late, and nobody could undo it then
+}
+
+// awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
+// so it takes at most half of the time to verify.
+func (c *conductor) awaitEndOfBoot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, c.within()/2)
+	defer cancel()
+	for c.machine.booting() {
+		if err := pause(ctx, bootEvery); errors.Is(err, context.DeadlineExceeded) {
+			c.machine.say("the boot has not finished within %v, so the verification begins without it", c.within()/2)
+			return
+		} else if err != nil {
+			return
+		}
+	}
+}
+
+func (c *conductor) within() time.Duration { return time.Duration(c.phases.WithinS) * time.Second }
+
+// disturbed returns an error if the last try does not count.
+func (c *conductor) disturbed(ctx context.Context) error {
+	if ctx.Err() == nil && c.machine.slept() {
+		return errSlept
+	}
+	return context.Cause(ctx)
+}
+
+// reachBy returns nil as soon as the plane has answered.
+func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
+	var failure error
+	for gap := firstReachPause; ; gap = min(2*gap, tryEvery) {
+		began := time.Now()
+		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryWithin))
+		err := c.machine.reach(try)
+		if failure == nil || try.Err() == nil { // an earlier error says more than the end of the time
+			failure = err
+		}
+		cancel()
+		if err != nil {
+			pause(ctx, min(gap-time.Since(began), time.Until(deadline)))
+		}
+		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
+			return disturbed
+		}
+		if time.Until(deadline) <= 0 {
+			return fmt.Errorf("%w within %v: %w", errUnreached, c.within(), failure)
+		}
+	}
+}
+
+// passBy returns nil as soon as the verification has passed.
+func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
+	for {
+		began := time.Now()
+		err := c.try(ctx, max(min(time.Until(deadline), tryWithin), time.Second), false)
+		if err != nil {
+			pause(ctx, min(tryEvery-time.Since(began), time.Until(deadline)))
+		}
+		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
+			return disturbed
+		}
+		if time.Until(deadline) <= 0 {
+			return fmt.Errorf("%w within %v: %w", errNotPassed, c.within(), err)
+		}
+	}
+}
+
+// soak returns nil if every try has passed, the last one at the end of the soak. It can take a day, so a try that passes
+// writes nothing to the disk and sends nothing (R45).
+func (c *conductor) soak(ctx context.Context) error {
+	length := c.phases.Soak()
+	c.machine.say("soaking for %v", length)
+	c.enter(wire.PhaseSoak)
+	start := time.Now()
+	for began := start; began.Sub(start) < length; {
+		if err := pause(ctx, min(tryEvery-time.Since(began), length-time.Since(start))); err != nil {
+			return err
+		}
+		began = time.Now()
+		err := c.try(ctx, tryWithin, true)
+		if disturbed := c.disturbed(ctx); disturbed != nil {
+			return disturbed
+		}
+		if err != nil {
+			return fmt.Errorf("%w after %v of the soak: %w", errSoakFailed, began.Sub(start).Round(time.Second), err)
+		}
+	}
+	return nil
+}
+
+// try runs the script that verifies, if the order has one.
+func (c *conductor) try(ctx context.Context, limit time.Duration, quietly bool) error {
+	step, name := c.verifier()
+	if step == "" {
+		return nil
+	}
+	run := c.machine.run
+	if quietly {
+		run = c.machine.runQuietly
+	}
+	if r := run(ctx, step, limit); r.Exit != 0 {
+		return stepError(string(name), r)
+	}
+	return nil
+}

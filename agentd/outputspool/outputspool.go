@@ -1,0 +1,441 @@
+// Package outputspool stores the output of one session on disk. Stdout and stderr are stored
+// together, in the order in which they were read. The session host writes the spool while
+// any number of cursors read it. After the session host has exited, agentd reads the same
+// files with Open.
+//
+// Offsets count the payload bytes of both streams together. The spool holds the contiguous
+// range [Oldest, End). It consists of segment files, so that the oldest output can be
+// deleted a file at a time. A segment file is named by the offset of its first byte. It
+// contains records: one byte for the stream, a four-byte big-endian length, and the data.
+//
+// The invariant is that every byte below End is completely on disk, because End advances
+// only after the write has succeeded. A crash or a full disk can leave a partial record, but
+// only at End. Cursors never read beyond End, and Open ignores a partial record at the end
+// of the last segment. The one exception is a disk that cannot be written: see memory.go.
+//
+// Records are not synced to disk. The spool has to survive the end of any process, but not a
+// power failure, which ends most sessions anyway. The session host of an order syncs them at its end, and
+// every second if the order goes on after a boot (see Reopen).
+//
+// The package knows nothing about sockets, clients or processes.
+package outputspool
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sort"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// The first byte of a record names the stream.
+const (
+	Stdout byte = 1
+	Stderr byte = 2
+)
+
+const (
+	// Room is the space for a record's header, in bytes. Callers of Record leave it free before the data.
+	Room = headerLen
+	// MaxRecord is the maximum number of data bytes in one record.
+	MaxRecord = 32 << 10
+
+	headerLen     = 5
+	suffix        = ".out"
+	retryInterval = time.Second
+)
+
+// MinLimit is the minimum size limit of a spool, in bytes. Create raises smaller limits to it. The minimum
+// prevents a deadlock in which the command waits for an acknowledgement while the client waits for output. A
+// client may receive 32 KiB before it acknowledges, and at worst each byte is a record with its own header.
+// The spool must hold all those records plus two segments.
+const MinLimit = 512 << 10
+
+// AckEvery returns how many bytes of output a client may receive between acknowledgements. The value is
+// small enough that a command never waits for space while its clients keep up.
+func (s *Spool) AckEvery() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
+
+// brokenDiskTimeout is how long Record retries a write that fails for a reason other than a full disk. After
+// that, Record deletes old output and, if that does not help, discards new output. The timeout applies only if
+// Spool.drop is true.
+const brokenDiskTimeout = 10 * time.Second
+
+type segment struct {
+	start int64 // output offset of the segment's first byte
+	end   int64 // output offset just past the segment's last byte
+	disk  int64 // length of the file in bytes
+
+	memory []byte // the segment's content; nil once it is on disk
+}
+
+// Spool is the writing side of a spool. It is safe for concurrent use.
+type Spool struct {
+	// Removed, if set, reports whether the spool's directory has been removed. The spool then opens no more files,
+	// because another account may have created a directory at the same path. Set it before the first use.
+	Removed func() bool
+
+	dir     string
+	limit   int64
+	segSize int64
+	drop    bool
+
+	mu      sync.Mutex
+	changed chan struct{} // closed when the spool next changes; nil if no goroutine is waiting
+	segs    []segment
+	file    *os.File // the last segment, open for writing
+	end     int64
+	acked   int64
+	held    int64 // see Hold; -1 before its first call
+	lost    int64
+	waiting int // number of blocked Record calls
+	closed  bool
+	stop    chan struct{}
+	broken  time.Time // when writes began to fail; zero after a success
+	stale   []string  // segment files that are no longer needed but could not be removed
+}
+
+// Create creates an empty spool in dir, which must not exist yet. The spool uses at most `limit`
+// bytes of disk. At the limit, Record deletes the oldest output if `drop` is true. Otherwise, it
+// waits until Ack allows it to delete output.
+func Create(dir string, limit int64, drop bool) (*Spool, error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return nil, err
+	}
+	s := newSpool(dir, limit, drop)
+	f, err := os.OpenFile(s.path(0), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	reserve(f, reserved)
+	s.file, s.segs = f, []segment{{}}
+	return s, nil
+}
+
+func newSpool(dir string, limit int64, drop bool) *Spool {
+	limit = max(limit, MinLimit)
+	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), drop: drop, held: -1, stop: make(chan struct{})}
+}
+
+// reserved is how much disk space the first segment allocates in advance, in bytes. If a command fills the
+// disk, its last output is the most important, and the reserved space lets the spool still store it.
+const reserved = 64 << 10
+
+// ErrClosed is returned by Record after Close.
+var ErrClosed = errors.New("spool is closed")
+
+// Position is the end of a record, where the next record begins. Offset is -1 if the record
+// was discarded.
+type Position struct {
+	Offset int64
+
+	seg int64 // start offset of the segment that contains the record
+	pos int64 // end of the record in that segment file
+}
+
+// Record appends records of one stream to the spool, without interleaving other output. Each element of recs
+// begins with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow
+// the header. Record returns how many records it has stored, and the end of the last one.
+//
+// Record waits until there is room for the first record. There is no room if the spool has reached its disk or
+// memory limit and Record is not allowed to delete old output. Close ends the wait with ErrClosed. If a later
+// record does not fit, Record returns without waiting, so that the caller can deliver what is stored.
+func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.signal()
+	for n < len(recs) && end.Offset >= 0 {
+		rec := recs[n]
+		rec[0] = stream
+		binary.BigEndian.PutUint32(rec[1:], uint32(len(rec)-Room))
+		if n == 0 {
+			if end, err = s.record(rec); err != nil {
+				return 0, end, err
+			}
+		} else if s.makeRoom(int64(len(rec))) && s.write(rec) == nil {
+			end = s.position()
+		} else {
+			break
+		}
+		n++
+	}
+	return n, end, nil
+}
+
+// record stores one record. It waits until there is room.
+func (s *Spool) record(rec []byte) (Position, error) {
+	for {
+		if s.closed {
+			return Position{}, ErrClosed
+		}
+		if !s.makeRoom(int64(len(rec))) {
+			s.wait(0)
+			continue
+		}
+		err := s.write(rec)
+		if err == nil {
+			s.broken = time.Time{}
+			return s.position(), nil
+		}
+		// The disk is full or broken. If s.drop is true, old output is deleted first. If that does not help,
+		// the new output is discarded. If s.drop is false, the new output is kept in memory. If the session's
+		// directory was removed, its output is discarded.
+		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		removed := errors.Is(err, fs.ErrNotExist)
+		if s.broken.IsZero() {
+			s.broken = time.Now()
+		}
+		switch {
+		// The disk is not full, so deleting old output would not help. Retry the write.
+		case s.drop && !full && !removed && time.Since(s.broken) < brokenDiskTimeout:
+			s.wait(retryInterval)
+		case (s.drop || removed) && len(s.segs) > 0:
+			s.dropOldest()
+		case s.drop, removed:
+			s.lost += int64(len(rec) - Room)
+			s.end += int64(len(rec) - Room)
+			return Position{Offset: -1}, nil
+		case s.keepInMemory(rec):
+			return s.position(), nil
+		default:
+			s.wait(retryInterval)
+		}
+	}
+}
+
+// position returns the end of the last record.
+func (s *Spool) position() Position {
+	g := s.segs[len(s.segs)-1]
+	return Position{s.end, g.start, g.disk}
+}
+
+// wait releases the mutex until the spool changes or, if d is not zero, until d has passed.
+func (s *Spool) wait(d time.Duration) {
+	ch := s.change()
+	s.waiting++
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		s.waiting--
+	}()
+	var timer <-chan time.Time
+	if d > 0 {
+		t := time.NewTimer(d)
+		defer t.Stop()
+		timer = t.C
+	}
+	select {
+	case <-ch:
+	case <-timer:
+	case <-s.stop:
+	}
+}
+
+func (s *Spool) signal() {
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
+	}
+}
+
+// change returns a channel that is closed at the next change. The caller holds the mutex.
+func (s *Spool) change() <-chan struct{} {
+	if s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	return s.changed
+}
+
+func (s *Spool) onDisk() (n int64) {
+	for _, g := range s.segs {
+		n += g.disk
+	}
+	return n
+}
+
+func (s *Spool) makeRoom(n int64) bool {
+	for s.onDisk()+n > s.limit && len(s.segs) > 0 {
+		if !s.drop && s.needsOldest() {
+			return false
+		}
+		s.dropOldest()
+	}
+	return true
+}
+
+// needsOldest reports whether a client must still get output from the oldest segment.
+func (s *Spool) needsOldest() bool {
+	if s.held >= 0 {
+		return s.segs[0].end > s.held
+	}
+	return s.segs[0].end > s.acked
+}
+
+func (s *Spool) dropOldest() {
+	g := s.segs[0]
+	if len(s.segs) == 1 {
+		s.closeFile()
+	}
+	s.segs[0].memory = nil
+	s.segs = s.segs[1:]
+	s.lost += g.end - max(g.start, min(s.acked, g.end))
+	if g.memory == nil && !remove(s.path(g.start)) {
+		s.stale = append(s.stale, s.path(g.start))
+	}
+}
+
+func (s *Spool) closeFile() {
+	if s.file != nil {
+		if n := len(s.segs); n == 1 && s.segs[0].disk < reserved {
+			s.file.Truncate(s.segs[0].disk) // frees the rest of the reserved space
+		}
+		s.file.Close()
+		s.file = nil
+	}
+}
+
+// path returns the path of a segment. After the directory has been removed, it returns "", which names no file.
+func (s *Spool) path(start int64) string {
+	if s.Removed != nil && s.Removed() {
+		return ""
+	}
+	return segmentPath(s.dir, start)
+}
+
+func segmentPath(dir string, start int64) string {
+	return filepath.Join(dir, fmt.Sprintf("%016x%s", start, suffix))
+}
+
+func (s *Spool) write(rec []byte) error {
+	if err := s.save(); err != nil {
+		return err
+	}
+	if s.file == nil || s.segs[len(s.segs)-1].disk >= s.segSize {
+		f, err := os.OpenFile(s.path(s.end), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
+			return err
+		}
+		s.closeFile()
+		s.file = f
+		if n := len(s.segs); n == 0 || s.segs[n-1].start != s.end {
+			s.segs = append(s.segs, segment{start: s.end, end: s.end})
+		}
+	}
+	g := &s.segs[len(s.segs)-1]
+	if _, err := s.file.WriteAt(rec, g.disk); err != nil {
+		// Remove the part of the record that was written. If that fails, the next record overwrites
+		// it.
+		s.file.Truncate(g.disk)
+		if g.end == g.start {
+			s.closeFile()
+			os.Remove(s.path(g.start))
+			s.segs = s.segs[:len(s.segs)-1]
+		}
+		return err
+	}
+	g.disk += int64(len(rec))
+	g.end += int64(len(rec) - headerLen)
+	s.end = g.end
+	return nil
+}
+
+// Drop allows the spool to delete its oldest output whenever it is full. This unblocks any Record call that is
+// waiting for space.
+func (s *Spool) Drop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.drop = true
+	s.signal()
+}
+
+// Waiting reports whether a Record call is blocked because the spool is full or the disk cannot be written.
+func (s *Spool) Waiting() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.waiting > 0
+}
+
+// Ack records that no client needs the output below offset any more.
+func (s *Spool) Ack(offset int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if offset = min(offset, s.end); offset > s.acked {
+		s.acked = offset
+		s.signal()
+	}
+}
+
+// Hold makes a full spool keep the output from an offset on, instead of all unacknowledged output. The offset can move in
+// both directions. With math.MaxInt64, Record waits for nobody.
+func (s *Spool) Hold(offset int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held = offset
+	s.signal()
+}
+
+// Trim deletes the segments that are acknowledged and no longer written to.
+func (s *Spool) Trim() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.segs) > 0 && s.segs[0].end <= s.acked && (s.closed || len(s.segs) > 1) {
+		s.dropOldest()
+	}
+}
+
+// Close stops writing to the spool. A waiting Record call returns ErrClosed. Cursors can still
+// read.
+func (s *Spool) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed {
+		s.closed = true
+		close(s.stop)
+		s.closeFile()
+		s.signal()
+	}
+}
+
+// State describes the output in a spool. The spool holds the offsets [Oldest, End). State also counts the
+// bytes that were lost before a client acknowledged them.
+type State struct {
+	Oldest, End, Lost int64
+}
+
+// State returns the range of output offsets that the spool currently holds.
+func (s *Spool) State() State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := State{Oldest: s.end, End: s.end, Lost: s.lost}
+	if len(s.segs) > 0 {
+		st.Oldest = s.segs[0].start
+	}
+	return st
+}
+
+// Cursor returns a cursor that starts at the given output offset.
+func (s *Spool) Cursor(from int64) *Cursor {
+	return &Cursor{path: s.path, at: max(from, 0), bounds: func(at int64) (State, segment) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		st := State{Oldest: s.end, End: s.end}
+		if len(s.segs) > 0 {
+			st.Oldest = s.segs[0].start
+		}
+		return st, segmentAt(s.segs, at)
+	}}
+}
+
+// segmentAt returns the segment that contains the byte at the given offset. If there is no such segment, the
+// result has start == -1. The segments must not change during the call.
+func segmentAt(segs []segment, at int64) segment {
+	i := sort.Search(len(segs), func(i int) bool { return segs[i].end > at })
+	if i == len(segs) {
+		return segment{start: -1}
+	}
+	return segs[i]
+}

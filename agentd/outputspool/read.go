@@ -1,0 +1,254 @@
+package outputspool
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"os"
+	"sort"
+	"strconv"
+	"strings"
+)
+
+// Stored gives read access to the output that a spool had when it was opened.
+type Stored struct {
+	dir  string
+	segs []segment
+}
+
+// Open opens the spool in dir for reading. A partial last record is ignored. If the writer still runs, it can
+// delete old output, and a cursor then returns an error.
+func Open(dir string) (*Stored, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	st := &Stored{dir: dir}
+	for _, e := range entries {
+		name, ok := strings.CutSuffix(e.Name(), suffix)
+		if !ok {
+			continue
+		}
+		start, err := strconv.ParseInt(name, 16, 64)
+		if err != nil || start < 0 {
+			continue
+		}
+		st.segs = append(st.segs, segment{start: start, end: start})
+	}
+	sort.Slice(st.segs, func(i, j int) bool { return st.segs[i].start < st.segs[j].start })
+	for i := range st.segs {
+		g := &st.segs[i]
+		if i+1 < len(st.segs) {
+			g.end = st.segs[i+1].start
+			continue
+		}
+		if g.end, err = lastOffset(segmentPath(dir, g.start), g.start); err != nil {
+			return nil, err
+		}
+	}
+	return st, nil
+}
+
+// lastOffset returns the offset after the last complete record of a segment file.
+func lastOffset(path string, start int64) (int64, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return 0, err
+	}
+	var head [headerLen]byte
+	end := start
+	for pos := int64(0); ; {
+		if _, err := f.ReadAt(head[:], pos); err != nil {
+			return end, nil
+		}
+		n := int64(binary.BigEndian.Uint32(head[1:]))
+		if n == 0 || n > MaxRecord || pos+headerLen+n > info.Size() {
+			return end, nil
+		}
+		pos += headerLen + n
+		end += n
+	}
+}
+
+// State returns the range of output offsets that the spool holds.
+func (s *Stored) State() State {
+	var st State
+	if n := len(s.segs); n > 0 {
+		st.Oldest, st.End = s.segs[0].start, s.segs[n-1].end
+	}
+	return st
+}
+
+// Cursor returns a cursor that starts at the given output offset.
+func (s *Stored) Cursor(from int64) *Cursor {
+	path := func(start int64) string { return segmentPath(s.dir, start) }
+	return &Cursor{path: path, at: max(from, 0), bounds: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
+}
+
+// Cursor reads a spool forward. It is not safe for concurrent use.
+type Cursor struct {
+	path   func(start int64) string // returns the path of a segment
+	at     int64
+	bounds func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
+
+	file   *os.File
+	source io.ReaderAt // the file, or the content of a segment in memory
+	seg    int64       // start offset of the open segment
+	pos    int64       // position of the next record in the segment file
+	off    int64       // output offset of the next record
+	buf    []byte      // read-ahead buffer; starts at `pos` in the segment file
+	end    int64       // State.End at the last call of Next
+	bufEnd int64       // State.End when buf was filled; later bytes may be a partial record
+	skipTo Position
+}
+
+// Chunk is a piece of output. If Data is nil, the output in [Offset, To) was deleted.
+type Chunk struct {
+	Stream byte
+	Offset int64
+	Data   []byte // valid until the next call of Next
+	To     int64
+}
+
+// errDamaged means that a segment file is too short or contains invalid records.
+var errDamaged = errors.New("spool segment is damaged")
+
+// At returns the offset of the next byte.
+func (c *Cursor) At() int64 { return c.at }
+
+// SkipTo moves the cursor to the end of a record. The caller uses it to skip output that it has already sent
+// without reading it from the spool.
+func (c *Cursor) SkipTo(to Position) {
+	c.at, c.skipTo = to.Offset, to
+	if to.seg != c.seg {
+		c.Close() // a deleted file uses disk space for as long as it is open
+	}
+}
+
+// Next returns the next chunk, with at most limit bytes of data. ok is false if the spool has no
+// further output yet.
+func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
+	for {
+		st, g := c.bounds(c.at)
+		if c.at >= st.End {
+			return Chunk{}, false, nil
+		}
+		c.end = st.End
+		if c.at < st.Oldest {
+			chunk = Chunk{Offset: c.at, To: st.Oldest}
+			c.at = st.Oldest
+			return chunk, true, nil
+		}
+		if g.memory != nil {
+			if c.seg != g.start {
+				c.rewind(g.start)
+			}
+			c.source = bytes.NewReader(g.memory)
+		} else if c.file == nil || c.seg != g.start {
+			if err := c.open(g.start); err != nil {
+				if errors.Is(err, os.ErrNotExist) {
+					if now, _ := c.bounds(c.at); now.Oldest > c.at {
+						continue // the segment was deleted in the meantime
+					}
+				}
+				return Chunk{}, false, err
+			}
+		}
+		if p := c.skipTo; p.seg == c.seg && p.Offset > c.off && p.Offset <= c.at {
+			c.pos, c.off, c.buf = p.pos, p.Offset, c.buf[:0]
+		}
+		return c.record(limit)
+	}
+}
+
+// rewind closes the open segment, and goes to the first record of the segment that begins at the offset
+// `start`.
+func (c *Cursor) rewind(start int64) {
+	c.Close()
+	c.seg, c.pos, c.off, c.buf = start, 0, start, c.buf[:0]
+}
+
+func (c *Cursor) open(start int64) error {
+	c.rewind(start)
+	f, err := os.Open(c.path(start))
+	if err != nil {
+		return err
+	}
+	c.file, c.source = f, f
+	return nil
+}
+
+// record returns the next bytes of output, stopping at the end of the current record.
+func (c *Cursor) record(limit int) (Chunk, bool, error) {
+	for {
+		if c.off >= c.bufEnd {
+			c.buf = c.buf[:0]
+		}
+		head, err := c.peek(headerLen)
+		if err != nil {
+			return Chunk{}, false, err
+		}
+		stream, n := head[0], int64(binary.BigEndian.Uint32(head[1:]))
+		if n == 0 || n > MaxRecord {
+			return Chunk{}, false, errDamaged
+		}
+		if c.off+n <= c.at {
+			c.skip(headerLen + n)
+			c.off += n
+			continue
+		}
+		rec, err := c.peek(int(headerLen + n))
+		if err != nil {
+			return Chunk{}, false, err
+		}
+		data := rec[headerLen:][c.at-c.off:]
+		chunk := Chunk{Stream: stream, Offset: c.at, Data: data[:min(len(data), limit)]}
+		c.at += int64(len(chunk.Data))
+		return chunk, true, nil
+	}
+}
+
+// peek returns the next n bytes of the segment file without moving the cursor. It reads ahead.
+func (c *Cursor) peek(n int) ([]byte, error) {
+	if len(c.buf) >= n {
+		return c.buf[:n], nil
+	}
+	if cap(c.buf) < MaxRecord+headerLen {
+		c.buf = append(make([]byte, 0, 2*MaxRecord), c.buf...)
+	}
+	full := c.buf[:cap(c.buf)]
+	m, err := c.source.ReadAt(full, c.pos)
+	c.bufEnd = c.end
+	c.buf = full[:m]
+	if m >= n {
+		return c.buf[:n], nil
+	}
+	if err == nil || err == io.EOF {
+		err = errDamaged
+	}
+	return nil, err
+}
+
+func (c *Cursor) skip(n int64) {
+	c.pos += n
+	if n >= int64(len(c.buf)) {
+		c.buf = c.buf[:0]
+		return
+	}
+	// Move the data to the start of the array, so that there is space after it for reading ahead.
+	c.buf = c.buf[:copy(c.buf, c.buf[n:])]
+}
+
+// Close releases the open segment.
+func (c *Cursor) Close() {
+	if c.file != nil {
+		c.file.Close()
+		c.file = nil
+	}
+}

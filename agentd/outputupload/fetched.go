@@ -1,0 +1,60 @@
+package outputupload
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/filearchive"
+)
+
+// sendFetched sends the next piece of the archive that package orderrun has left. It reports whether more follow.
+func (j *job) sendFetched(ctx context.Context) (more bool, err error) {
+	t := &j.ticket
+	piece, last, err := readPiece(filepath.Join(j.dir, shim.FetchedFile), t.NextFetched)
+	if errors.Is(err, fs.ErrNotExist) && t.NextFetched == 0 {
+		last = true
+		piece, err = archiveWithoutFiles()
+	}
+	if err != nil {
+		return false, err
+	}
+	if _, err := j.put(ctx, t.object(depot.Fetched, t.NextFetched), piece, last); err != nil || last {
+		return false, err
+	}
+	t.NextFetched++
+	j.keepTicket()
+	return true, nil
+}
+
+func readPiece(path string, number int) (piece []byte, last bool, err error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, false, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, false, err
+	}
+	offset := int64(number) * depot.FilesPiece
+	rest := max(info.Size()-offset, 0)
+	piece = make([]byte, min(rest, depot.FilesPiece))
+	_, err = io.ReadFull(io.NewSectionReader(file, offset, rest), piece)
+	return piece, rest <= depot.FilesPiece, err
+}
+
+// archiveWithoutFiles tells the reader not to wait.
+func archiveWithoutFiles() ([]byte, error) {
+	var archive bytes.Buffer
+	packer := filearchive.NewPacker(&archive)
+	packer.Failed = func(error) {}
+	err := errors.Join(packer.Fail(errors.New("the order has ended before its files were packed; see its output")), packer.Close())
+	return archive.Bytes(), err
+}

@@ -1,0 +1,267 @@
+package outputupload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// The pause between two looks at a running order is a twentieth of the time since its upload began, within these
+// limits. A long order thus costs few objects, and a short one only one.
+const (
+	shortestLook = time.Second
+	longestLook  = time.Minute
+)
+
+// longestRetry is the longest pause after a failure.
+const longestRetry = 5 * time.Minute
+
+// maxSilences is how often a Storage is used again after depot.ErrSilent.
+const maxSilences = 2
+
+var (
+	errDeadline = errors.New("the depot has not got all of it before the order's room expired")
+	errRemoved  = errors.New("the session was removed")
+	errPaused   = errors.New("the agent is stopped")
+)
+
+// job is the upload for one session.
+type job struct {
+	*Uploader
+	session, dir string
+	wake         chan struct{}
+
+	ticket  Ticket
+	ended   bool    // the session's output is complete
+	storage Storage // nil until it is needed, and after a failure
+}
+
+func (j *job) ticketPath() string { return filepath.Join(j.dir, shim.UploadFile) }
+
+func (j *job) run(ctx context.Context) {
+	defer j.hangUp()
+	if err := durable.ReadJSON(j.ticketPath(), &j.ticket); err != nil || j.ticket.Order == "" {
+		j.Log.Warn("cannot read the state of an upload", "session", j.session, "error", err)
+		return
+	}
+	err := j.upload(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		j.Log.Warn("the output of an order stays on this machine", "order", j.ticket.Order, "session", j.session, "error", err)
+	}
+	// The ticket goes first. Without its archive, it would tell the depot that nothing was packed.
+	for _, name := range []string{shim.UploadFile, shim.FetchedFile, shim.SealedFile} {
+		if err := os.Remove(filepath.Join(j.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			j.Log.Warn("cannot remove the state of an upload", "session", j.session, "error", err)
+		}
+	}
+}
+
+// upload returns when the depot has everything, or when trying again is useless.
+func (j *job) upload(ctx context.Context) error {
+	began := time.Now()
+	retries := backoff.Pauses{First: time.Second, Limit: longestRetry}
+	failing := false
+	silences := 0
+	pause := shortestLook
+	for {
+		if err := j.wait(ctx, pause); err != nil {
+			return err
+		}
+		before := j.ticket.Next.Number + j.ticket.NextFetched
+		err := j.sendAvailable(ctx)
+		if j.ticket.Next.Number+j.ticket.NextFetched > before || depot.Progressed(err) {
+			retries.Reset()
+		}
+		switch {
+		case err == nil && j.ended, hopeless(err), ctx.Err() != nil:
+			return err
+		case err == nil:
+			failing = false
+			retries.Reset()
+			pause = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
+			continue
+		case j.PlaneNow().After(j.ticket.Depot.Until.Time):
+			return fmt.Errorf("%w: %w", errDeadline, err)
+		case !failing:
+			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.ticket.Order, "error", err)
+		}
+		// A new connection gets the current proxy setting. After a silence, the old one is more patient instead.
+		if !errors.Is(err, depot.ErrSilent) || silences == maxSilences {
+			j.hangUp()
+			silences = 0
+		} else {
+			silences++
+		}
+		failing = true
+		pause = retries.Next()
+	}
+}
+
+// lookDivisor makes the looks rarer for an order that has a fixed number of objects.
+func (j *job) lookDivisor() time.Duration {
+	if j.ticket.Depot.Puts != nil {
+		return 4
+	}
+	return 20
+}
+
+// hopeless reports whether an error is permanent. A refused token is not, because a signer can be added again.
+func hopeless(err error) bool {
+	if refusal, refused := errors.AsType[*depot.Refusal](err); refused {
+		return refusal.Status == http.StatusGone || refusal.Status == http.StatusRequestEntityTooLarge
+	}
+	return errors.Is(err, errRemoved)
+}
+
+// wait returns after the pause, or when the session ends.
+func (j *job) wait(ctx context.Context, pause time.Duration) error {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	for {
+		if !j.ended && j.Sessions.Finished(j.session) {
+			j.ended = true
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timer.C:
+			return nil
+		case <-j.wake:
+		}
+	}
+}
+
+// sendAvailable sends the output that the session has. If the session has ended, that includes the last object.
+func (j *job) sendAvailable(ctx context.Context) error {
+	for {
+		more, err := j.sendNext(ctx)
+		if err != nil || !more {
+			return err
+		}
+	}
+}
+
+// sendNext sends one object, if there is one. It reports whether another one may be ready.
+func (j *job) sendNext(ctx context.Context) (more bool, err error) {
+	select {
+	case j.sending <- struct{}{}:
+		defer func() { <-j.sending }()
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	if _, err := os.Lstat(j.ticketPath()); errors.Is(err, fs.ErrNotExist) {
+		return false, errRemoved
+	}
+	if j.ticket.OutputSent {
+		return j.sendFetched(ctx)
+	}
+	return j.sendOutput(ctx)
+}
+
+func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
+	stored, err := outputspool.Open(filepath.Join(j.dir, shim.SpoolDir))
+	if errors.Is(err, fs.ErrNotExist) { // the session has not begun, or a power cut has taken its output
+		stored, err = &outputspool.Stored{}, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	t := &j.ticket
+	if !t.Next.Fixed {
+		if state := stored.State(); !t.fix(state.Oldest, state.End, j.ended) {
+			return false, nil
+		}
+		if shim.Unfinished(j.dir) { // after a power cut, other output must not get the offsets that the depot has
+			shim.FlushOutput(j.dir)
+		}
+		j.keepTicket()
+	}
+	next := t.Next
+	part, err := readPart(stored, next)
+	if err != nil && !j.ended {
+		return false, err // the session host may just have deleted old output
+	}
+	size, err := j.put(ctx, t.object(depot.Output, next.Number), part.Body(), next.Last)
+	if err != nil {
+		return false, err
+	}
+	if next.Last {
+		j.replaceParts(ctx, stored)
+		t.OutputSent = true
+		return len(t.Depot.Fetch) > 0, nil
+	}
+	t.UsedBytes += depot.Cost(size)
+	t.Next = span{Number: next.Number + 1, From: next.To}
+	return j.ended || next.To-next.From == depot.MaxPart, nil
+}
+
+func (j *job) keepTicket() {
+	err := durable.WriteFile(j.ticketPath(), j.ticket.encode(), 0o600)
+	if err == nil && j.ticket.Next.Number == 0 {
+		err = durable.SyncDir(filepath.Dir(j.dir))
+	}
+	if err != nil {
+		j.Log.Debug("cannot save the state of an upload", "session", j.session, "error", err)
+	}
+}
+
+// readPart returns what the spool has of a range. After an error, the part has the output up to the damage.
+func readPart(stored *outputspool.Stored, s span) (depot.Part, error) {
+	part := depot.Part{Offset: min(max(s.From, stored.State().Oldest), s.To)}
+	cursor := stored.Cursor(part.Offset)
+	defer cursor.Close()
+	for cursor.At() < s.To {
+		chunk, ok, err := cursor.Next(int(s.To - cursor.At()))
+		if err != nil || !ok || chunk.Data == nil {
+			return part, err
+		}
+		part.Add(chunk.Stream == outputspool.Stderr, chunk.Data)
+	}
+	return part, nil
+}
+
+// put seals and sends an object, and returns its size without compression, so that the limit of the output does not
+// depend on its content.
+func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (size int64, err error) {
+	if j.Paused() {
+		return 0, errPaused
+	}
+	data, kept, err := j.seal(o, body, last)
+	if err != nil {
+		return 0, err
+	}
+	if j.storage == nil {
+		j.storage = j.Dial(&j.ticket.Depot.DepotGrant)
+	}
+	if kept || len(data) <= depot.SmallObject {
+		err = j.storage.Put(ctx, o, data)
+	} else {
+		err = j.sendAndKeep(ctx, o, data)
+	}
+	if err == nil {
+		os.Remove(j.sealedPath())
+	}
+	return int64(max(len(data), len(body))), err
+}
+
+func (j *job) hangUp() {
+	if j.storage != nil {
+		j.storage.Close()
+		j.storage = nil
+	}
+}

@@ -1,0 +1,231 @@
+package outputupload
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// machine has one session, and a depot that keeps the first copy of each object.
+type machine struct {
+	t        *testing.T
+	dir      string
+	key      *depot.Key
+	spool    *outputspool.Spool
+	uploader *Uploader
+	stop     func()
+
+	mu       sync.Mutex
+	finished bool
+	answer   error // Put returns it after it has stored the object
+	parts    []depot.Part
+	complete bool
+	sent     map[string]bool // the different bytes that Put has got
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newMachine(t *testing.T, usedBytes int64) *machine {
+	m := &machine{t: t, dir: t.TempDir(), sent: map[string]bool{}}
+	var err error
+	m.key, err = depot.NewKey()
+	must(t, err)
+	m.spool, err = outputspool.Create(filepath.Join(m.dir, shim.SpoolDir), 64<<20, true)
+	must(t, err)
+	d := &wire.OrderDepot{Readers: []string{m.key.Reader()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
+	ticket := Ticket{Order: "o", Depot: *d, UsedBytes: usedBytes}
+	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), ticket.encode(), 0o600))
+	m.start()
+	t.Cleanup(func() {
+		m.stop()
+		m.spool.Close()
+	})
+	return m
+}
+
+func (m *machine) start() {
+	m.uploader = &Uploader{Sessions: m, Dial: func(*wire.DepotGrant) Storage { return m }, Paused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger()}
+	m.uploader.Init()
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { m.uploader.Run(ctx) })
+	m.stop = func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+func (m *machine) Uploads() map[string]string {
+	if !shim.Marked(m.dir, shim.UploadFile) {
+		return nil
+	}
+	return map[string]string{"s": m.dir}
+}
+
+func (m *machine) Finished(string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.finished
+}
+
+func (m *machine) Close() {}
+
+func (m *machine) ReplaceOutput(context.Context, depot.Slot, []byte) error {
+	m.t.Error("only the built-in depot replaces output")
+	return nil
+}
+
+func (m *machine) Put(_ context.Context, o depot.Object, data []byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sent[string(data)] = true
+	body, last, err := o.Open(m.key, data)
+	part, partErr := depot.ParsePart(body)
+	if err != nil || partErr != nil || o.Number > len(m.parts) {
+		m.t.Errorf("object %d after %d: %v, %v", o.Number, len(m.parts), err, partErr)
+	}
+	if o.Number == len(m.parts) {
+		m.parts = append(m.parts, part)
+		m.complete = last
+	}
+	return m.answer
+}
+
+// after changes the machine, and lets time pass.
+func (m *machine) after(d time.Duration, change func()) {
+	m.mu.Lock()
+	change()
+	m.mu.Unlock()
+	m.uploader.Changed()
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func (m *machine) print(text string) {
+	_, _, err := m.spool.Record(outputspool.Stdout, append(make([]byte, outputspool.Room), text...))
+	must(m.t, err)
+}
+
+// uploaded returns the output in the depot, with "…" for a gap and "$" for the end.
+func (m *machine) uploaded() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var text strings.Builder
+	var at int64
+	for _, part := range m.parts {
+		if part.Offset != at {
+			text.WriteString("…")
+		}
+		at = part.Offset
+		for _, piece := range part.Pieces {
+			text.Write(piece.Data)
+			at += int64(len(piece.Data))
+		}
+	}
+	if m.complete {
+		text.WriteString("$")
+	}
+	return text.String()
+}
+
+func (m *machine) want(uploaded string, pending bool) {
+	m.t.Helper()
+	if got := m.uploaded(); got != uploaded || (m.Uploads() != nil) != pending {
+		m.t.Errorf("want %.40q, got %.40q (%d bytes) and the uploads %v", uploaded, got, len(got), m.Uploads())
+	}
+}
+
+func TestOutputIsUploadedWhileOrderRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		m.after(time.Minute, func() { m.print("one ") })
+		m.want("one ", true)
+		m.after(0, func() {
+			m.print("two")
+			m.finished = true
+		})
+		m.want("one two$", false)
+		if len(m.parts) != 2 {
+			t.Errorf("a quiet order has cost %d objects", len(m.parts))
+		}
+	})
+}
+
+func TestLostAnswerAndRestartLoseNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		m.after(time.Minute, func() {
+			m.print("one ")
+			m.answer = errors.New("connection lost")
+		})
+		m.stop()
+		m.print("two")
+		m.finished = true
+		m.start()
+		m.after(time.Minute, func() {})
+		m.after(longestRetry, func() { m.answer = nil })
+		m.want("one two$", false)
+	})
+}
+
+func TestUploadEndsAtDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		m.after(59*time.Minute, func() { m.answer = errors.New("no route") })
+		m.want("", true)
+		m.after(2*longestRetry, func() {})
+		m.want("", false)
+	})
+}
+
+func TestOutputBeyondLimitKeepsItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, depot.OutputLimit-depot.OutputReserve-1)
+		m.after(time.Minute, func() { m.print("start") })
+		m.after(time.Minute, func() {
+			for range 2 * depot.MaxPart / outputspool.MaxRecord {
+				m.print(strings.Repeat("x", outputspool.MaxRecord))
+			}
+		})
+		m.want("start", true)
+		m.after(0, func() { m.finished = true })
+		m.want("start…"+strings.Repeat("x", depot.MaxPart)+"$", false)
+	})
+}
+
+func TestRepeatedUploadHasSameBytesAfterRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		text := strings.Repeat("x", depot.SmallObject)
+		m.after(time.Minute, func() {
+			m.print(text)
+			m.finished = true
+			m.answer = errors.New("connection lost")
+		})
+		m.stop()
+		m.start()
+		m.after(longestRetry, func() { m.answer = nil })
+		m.want(text+"$", false)
+		if len(m.sent) != 1 || shim.Marked(m.dir, shim.SealedFile) {
+			t.Errorf("the object was sealed %d times, or its file is left", len(m.sent))
+		}
+	})
+}

@@ -1,0 +1,33 @@
+package outputupload
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestOutputEndsWithinPresignedObjects(t *testing.T) {
+	for name, c := range map[string]struct {
+		perLook int64
+		whole   bool
+	}{"a line at each look": {80, true}, "20 MiB": {20 << 20 / 1000, true}, "too much": {1 << 20, false}} {
+		var ticket Ticket
+		ticket.Depot.Puts = new(wire.DepotPuts)
+		var end, sent int64
+		for look := 1; !ticket.Next.Last; look++ {
+			end = int64(min(look, 1000)) * c.perLook
+			if !ticket.fix(0, end, look >= 1000) {
+				continue
+			}
+			next := ticket.Next
+			sent += next.To - next.From
+			if !next.Last {
+				ticket.Next = span{Number: next.Number + 1, From: next.To}
+			}
+		}
+		if last := ticket.Next; last.Number >= depot.OutputPuts || last.To != end || (sent == end) != c.whole {
+			t.Errorf("%s: sent %d of %d bytes, and ended with %+v", name, sent, end, last)
+		}
+	}
+}

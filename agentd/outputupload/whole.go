@@ -1,0 +1,40 @@
+package outputupload
+
+import (
+	"context"
+
+	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/core/depot"
+)
+
+// maxWhole is the most output that is uploaded a second time to save space, in bytes.
+const maxWhole = 64 << 10
+
+// replaceParts sends a short output again as one object, after its last part. Each part has its own keys and signature,
+// and takes a block of the depot's disk. After a failure, the parts stay.
+func (j *job) replaceParts(ctx context.Context, stored *outputspool.Stored) {
+	t := &j.ticket
+	size := t.Next.To
+	builtIn := t.Depot.Token != ""
+	savesHalf := depot.Cost(size) <= (t.UsedBytes+depot.Cost(0))/2
+	hasAll := stored.State().Oldest == 0 && stored.State().End == size
+	if !builtIn || t.Next.Number == 0 || size > maxWhole || !savesHalf || !hasAll {
+		return
+	}
+	if err := j.sendWhole(ctx, stored, size); err != nil {
+		j.Log.Debug("the output of an order stays in parts", "order", t.Order, "error", err)
+	}
+}
+
+func (j *job) sendWhole(ctx context.Context, stored *outputspool.Stored, size int64) error {
+	whole, err := readPart(stored, span{To: size})
+	if err != nil {
+		return err
+	}
+	first := j.ticket.object(depot.Output, 0)
+	data, err := first.SealAs(j.signer(), j.ticket.Depot.Readers, whole.Body(), true)
+	if err != nil {
+		return err
+	}
+	return j.storage.ReplaceOutput(ctx, first.Slot, data)
+}

@@ -1,5 +1,0 @@
-//go:build !darwin
-
-package shutdown
-
-func systemBootID() string { return thisMachine().bootID() }

@@ -1,6 +1,0 @@
-//go:build !linux || portable
-
-package spare
-
-// born returns 0. The file system of a Mac does not reuse inode numbers, so these are enough.
-func born(string) int64 { return 0 }

@@ -1,8 +1,0 @@
-//go:build !linux || portable
-
-package spool
-
-import "os"
-
-// reserve does nothing: only Linux can allocate space beyond the end of a file.
-func reserve(*os.File, int64) {}

@@ -1,0 +1,27 @@
+// Package statebackup keeps a second, checked copy of the small files in the agent's data directory. It repairs from the copy
+// the files that a machine needs to check in, and it only reports damage to the lists of signers.
+//
+// Invariant: a copy replaces a file only if the file is damaged, and nothing shows that a program has replaced or
+// removed it since the copy was made. The file is always the truth. Older agents and installers know no copies, and
+// no other package reads one.
+//
+// # What counts as damage
+//
+// A file is damaged if it is missing, or if its reader rejects it. A flipped bit or a cut can also leave a text that
+// parses. Every program replaces these files by a rename, so such a text counts as damage only if it is still the same
+// file, by its inode or its time of change. Any other valid content is a change, and becomes the new copy.
+//
+// # Outdated copies
+//
+// After a rollback, an older agent can rotate a credential or a root, and leave the copy behind. If the new file is
+// then damaged, the copy must not return. Each such change also writes another file, its witness: credential.previous
+// for a rotation, for example. A copy records the digest of its witnesses, and is deleted unused if they have changed.
+// The same rule covers a file that a program has removed on purpose, and a crash between a change and its copy.
+//
+// Programs remove some files to turn something off, and change no other file. Such a file is never missed (File.Optional).
+//
+// A single fault loses one file. If several are missing, a person has removed them, for example to prepare a disk
+// image, and their copies are deleted too.
+//
+// The package must know nothing about the plane, and nothing about a file except how to recognize a valid one.
+package statebackup

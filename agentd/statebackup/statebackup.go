@@ -1,0 +1,164 @@
+package statebackup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"fleet.example/fleet/core/system/durable"
+)
+
+// File describes a file that has a copy.
+type File struct {
+	Name  string
+	Valid func(content []byte) bool
+	// Witnesses are the files of which one changes whenever a program replaces or removes this file.
+	Witnesses []string
+	// ReportOnly means that the copy only shows damage, and never replaces the file.
+	ReportOnly bool
+	// Optional means that removing the file is a setting, which leaves no witness. The copy repairs only the very file
+	// from which it was made, and never a missing one.
+	Optional bool
+}
+
+// Result names the files that Keep has found damaged.
+type Result struct {
+	Repaired []string
+	Damaged  []string // files with ReportOnly; they stay in this list until a program replaces them
+}
+
+type action int
+
+const (
+	leave action = iota
+	refresh
+	forget
+	repair
+	report
+)
+
+// finding is what Keep does about one file.
+type finding struct {
+	File
+	action         action
+	original, copy *version
+}
+
+// Keep repairs the damaged files in the directory `data`, and updates the copies of the others. It calls lock() only if
+// it must write. That lock must exclude the programs that change a file together with its witness. An error about one file
+// does not keep it from the others.
+func Keep(data string, files []File, lock func() (unlock func(), err error)) (Result, error) {
+	findings, err := examineAll(data, files)
+	for _, f := range findings {
+		if f.action == leave || f.action == report {
+			continue
+		}
+		unlock, lockErr := lock()
+		if lockErr != nil {
+			return Result{}, lockErr
+		}
+		defer unlock()
+		findings, err = examineAll(data, files)
+		break
+	}
+	var result Result
+	for _, f := range findings {
+		failure := f.carryOut(filepath.Join(data, f.Name))
+		switch {
+		case failure != nil:
+			err = errors.Join(err, fmt.Errorf("%s: %w", f.Name, failure))
+		case f.action == repair:
+			result.Repaired = append(result.Repaired, f.Name)
+		case f.action == report:
+			result.Damaged = append(result.Damaged, f.Name)
+		}
+	}
+	return result, err
+}
+
+func examineAll(data string, files []File) (findings []finding, failures error) {
+	var missing []int
+	for _, file := range files {
+		f, err := examine(data, file)
+		if err != nil {
+			failures = errors.Join(failures, err)
+			continue
+		}
+		if f.original == nil && f.copy != nil && !f.ReportOnly && !f.Optional {
+			missing = append(missing, len(findings))
+		}
+		findings = append(findings, f)
+	}
+	if len(missing) > 1 {
+		for _, i := range missing {
+			findings[i].action = forget
+		}
+	}
+	return findings, failures
+}
+
+func examine(data string, file File) (f finding, err error) {
+	path := filepath.Join(data, file.Name)
+	f = finding{File: file, copy: readCopy(path)}
+	f.original, err = readOriginal(path)
+	if err != nil {
+		return f, err
+	}
+	if f.original == nil && f.copy == nil {
+		return f, nil
+	}
+	witnesses, err := digestOfFiles(data, file.Witnesses)
+	if err != nil {
+		return f, err
+	}
+	now, was := f.original, f.copy
+	intact := now != nil && file.Valid(now.Content) && (was == nil || !now.flippedFrom(was) && !now.cutFrom(was))
+	switch {
+	case intact:
+		now.Witnesses = witnesses
+		if was == nil || !bytes.Equal(now.Content, was.Content) || now.Inode != was.Inode || now.Born != was.Born || now.Witnesses != was.Witnesses {
+			f.action = refresh
+		}
+	case was == nil:
+	case file.ReportOnly && len(bytes.TrimSpace(was.Content)) == 0 && now == nil:
+		f.action = forget // nothing was lost
+	case file.ReportOnly:
+		f.action = report
+	case was.Witnesses != witnesses, file.Optional && (now == nil || !now.sameFile(was)):
+		f.action = forget
+	default:
+		f.action = repair
+	}
+	return f, nil
+}
+
+func (f finding) carryOut(path string) error {
+	switch f.action {
+	case refresh:
+		return durable.WriteFile(path+Suffix, f.original.encode(), 0o600)
+	case forget:
+		return durable.Remove(path + Suffix)
+	case repair:
+		if err := durable.WriteFile(path, f.copy.Content, 0o600); err != nil {
+			return err
+		}
+		repaired, err := readOriginal(path) // the copy must record the new inode
+		if err != nil || repaired == nil {
+			return err
+		}
+		repaired.Witnesses = f.copy.Witnesses
+		return durable.WriteFile(path+Suffix, repaired.encode(), 0o600)
+	}
+	return nil
+}
+
+// Flipped reports whether a bit of the file has flipped since its copy was made.
+func Flipped(file string) bool {
+	now, err := readOriginal(file)
+	was := readCopy(file)
+	return err == nil && now != nil && was != nil && now.flippedFrom(was)
+}
+
+// Forget deletes the copy of a file, so that its present state counts as intact.
+func Forget(file string) error { return durable.Remove(file + Suffix) }

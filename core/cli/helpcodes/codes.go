@@ -1,0 +1,42 @@
+package helpcodes
+
+import (
+	_ "embed"
+
+	"fleet.example/fleet/core/command"
+)
+
+//go:embed codes.txt
+var codeTable string
+
+// Code explains the code of an error, of a blocker, or of an order's state.
+type Code struct{ Name, Meaning, Remedy string }
+
+// Codes returns all codes, sorted by name.
+func Codes() (all []Code) {
+	for _, row := range rows(codeTable) {
+		all = append(all, Code{row[0], row[1], row[2]})
+	}
+	return all
+}
+
+// CodeTopic returns the topic `fleet help code`.
+func CodeTopic() command.Topic {
+	return command.Topic{
+		Name:    "code",
+		Summary: "what the code of an error, blocker or order means",
+		Text: `fleet help code CODE says what a code means, and what to do. fleet help code lists all codes. A code
+never changes, but its message can. A code with a dot, such as acme.licence, comes from a vendor's plugin.`,
+		Index: func() [][2]string { return index(codeTable) },
+		Entry: explainCode,
+	}
+}
+
+func explainCode(name string) (string, error) {
+	for _, code := range Codes() {
+		if code.Name == name {
+			return command.Wrap(name+": "+code.Meaning, "") + "\n\n" + command.Wrap("What to do: "+code.Remedy, "") + "\n", nil
+		}
+	}
+	return "", unknown("code", codeTable, name)
+}

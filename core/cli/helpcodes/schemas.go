@@ -1,0 +1,82 @@
+package helpcodes
+
+import (
+	_ "embed"
+	"encoding/json"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+)
+
+var (
+	//go:embed schemas.txt
+	schemaTable string
+	//go:embed shapes.json
+	shapes string // a Shape for each schema
+)
+
+// Schema describes one kind of document.
+type Schema struct {
+	Name, Summary string
+	AboutMachine  bool // fleet adds the fields of wire.MachineRef
+}
+
+// Schemas returns all schemas, sorted by name.
+func Schemas() (all []Schema) {
+	for _, row := range rows(schemaTable) {
+		all = append(all, Schema{row[0], row[1], row[2] == "machine"})
+	}
+	return all
+}
+
+// Shape has the keywords of JSON Schema 2020-12 that fleet's documents need.
+type Shape struct {
+	Dialect     string            `json:"$schema,omitempty"`
+	Title       string            `json:"title,omitempty"`
+	Description string            `json:"description,omitempty"`
+	Types       []string          `json:"type,omitempty"` // empty for any value
+	Const       string            `json:"const,omitempty"`
+	Format      string            `json:"format,omitempty"`
+	Encoding    string            `json:"contentEncoding,omitempty"`
+	Required    []string          `json:"required,omitempty"`
+	Properties  map[string]*Shape `json:"properties,omitempty"`
+	Values      *Shape            `json:"additionalProperties,omitempty"`
+	Items       *Shape            `json:"items,omitempty"`
+}
+
+// SchemaTopic returns the topic `fleet help schema`.
+func SchemaTopic() command.Topic {
+	return command.Topic{
+		Name:    "schema",
+		Summary: "the JSON Schema of each document",
+		Text: `fleet help schema NAME prints the JSON Schema of a document, and fleet help schema lists all names. NAME
+is the document's field "schema", such as fleet.machine/v1, or only its middle, such as machine. Later versions add fields, but
+rename none and change no type. With --jsonl, a list prints each item of its document on a line.`,
+		Index: func() [][2]string { return index(schemaTable) },
+		Entry: jsonSchema,
+	}
+}
+
+func jsonSchema(name string) (string, error) {
+	name = "fleet." + strings.TrimPrefix(name, "fleet.")
+	if !strings.Contains(name, "/") {
+		name += "/v1"
+	}
+	var all map[string]Shape
+	if err := json.Unmarshal([]byte(shapes), &all); err != nil {
+		return "", err
+	}
+	for _, schema := range Schemas() {
+		if schema.Name != name {
+			continue
+		}
+		shape := all[name]
+		shape.Dialect = "https://json-schema.org/draft/2020-12/schema"
+		shape.Title = name
+		shape.Description = schema.Summary
+		var page strings.Builder
+		err := command.WriteJSON(&page, shape, true)
+		return page.String(), err
+	}
+	return "", unknown("schema", schemaTable, name)
+}

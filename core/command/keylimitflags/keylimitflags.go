@@ -1,0 +1,219 @@
+// Package keylimitflags has the flags with which fleet and agentd limit the keys that they add.
+package keylimitflags
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/parsetime"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Narrowing holds the flags with which fleet and agentd narrow the keys that they add.
+type Narrowing struct {
+	ordersOnly bool
+	commands   []string
+	scripts    []string
+	files      bool
+	releases   []string
+	until      string
+	untilSet   bool
+	fetch      []string
+	view       bool
+}
+
+// Flags returns the flags.
+func (n *Narrowing) Flags() command.Flags {
+	return command.Flags{
+		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
+		command.Strings(&n.scripts, "allow-script", "let the keys run only the script that `FILE` has now, without arguments; can be repeated"),
+		command.Bool(&n.files, "allow-files", "let the keys bring files to the scripts of --allow-script, with --file and --each"),
+		command.Strings(&n.releases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
+		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
+		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate of the plane"),
+	}
+}
+
+// TeamFlags returns Flags, and those that only a team's list takes.
+func (n *Narrowing) TeamFlags() command.Flags {
+	return n.Flags().With(
+		command.Strings(&n.fetch, "allow-fetch", "let the keys fetch the regular files below `DIR`; can be repeated"),
+		command.Bool(&n.view, "view", "let the keys only read states, without output"),
+	)
+}
+
+// Apply returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
+// would have to be merged.
+func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
+	flags, err := n.limits(now)
+	if err != nil {
+		return nil, err
+	}
+	keys = slices.Clone(keys)
+	for i := range keys {
+		key := &keys[i]
+		key.OrdersOnly = key.OrdersOnly || n.ordersOnly || flags != nil
+		if flags == nil {
+			continue
+		}
+		if key.Limits != nil {
+			return nil, fault.Usagef("the line of the key %s has limits, so --allow, --allow-script and --until cannot be used", key.Fingerprint)
+		}
+		key.Limits = flags
+	}
+	return keys, nil
+}
+
+// OnlyUntil reports whether --until is the only flag that was given.
+func (n *Narrowing) OnlyUntil() bool {
+	return n.untilSet && !n.ordersOnly && !n.files && !n.view && len(n.commands)+len(n.scripts)+len(n.releases)+len(n.fetch) == 0
+}
+
+// MoveEnd returns those of the keys that have an end, with the end of --until. Their other limits stay. OnlyUntil must be true.
+func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
+	flags, err := n.limits(now)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range keys {
+		if !key.End().IsZero() {
+			key.Limits = new(*key.Limits)
+			key.Limits.Until = flags.Until
+			moved = append(moved, key)
+		}
+	}
+	return moved, nil
+}
+
+// limits returns the limits that the flags give, or nil.
+func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
+	limits, err := n.parse(now)
+	if err != nil || isEmpty(limits) {
+		return nil, err
+	}
+	return limits, n.check(limits)
+}
+
+func isEmpty(limits *wire.SignerLimits) bool {
+	return limits.Until.IsZero() && !wire.Signer{Limits: limits}.Confined()
+}
+
+// check refuses limits that contradict each other.
+func (n *Narrowing) check(limits *wire.SignerLimits) error {
+	confines := len(limits.Commands)+len(limits.Scripts) > 0
+	switch {
+	case limits.View && (confines || len(limits.Fetch) > 0 || n.ordersOnly):
+		return fault.Usagef("--view excludes all other rights").WithHint("leave it out, because every key of a team can read states")
+	case limits.Files && len(limits.Scripts) == 0:
+		return fault.Usagef("--allow-files needs --allow-script")
+	case len(limits.Releases) > 0 && !confines:
+		return fault.Usagef("--allow-release needs --allow-script or --allow")
+	}
+	return nil
+}
+
+// Amend returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other limits stay.
+func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
+	given, err := n.parse(now)
+	if err != nil {
+		return key, err
+	}
+	key.OrdersOnly = key.OrdersOnly || n.ordersOnly
+	if isEmpty(given) {
+		return key, nil
+	}
+	limits := *cmp.Or(key.Limits, given)
+	replaceIfGiven(&limits.Commands, given.Commands)
+	replaceIfGiven(&limits.Scripts, given.Scripts)
+	replaceIfGiven(&limits.Releases, given.Releases)
+	replaceIfGiven(&limits.Fetch, given.Fetch)
+	limits.Files = limits.Files || given.Files
+	limits.View = limits.View || given.View
+	limits.Until = cmp.Or(given.Until, limits.Until)
+	key.OrdersOnly = true
+	key.Limits = &limits
+	return key, n.check(&limits)
+}
+
+func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given []T) {
+	if len(given) > 0 {
+		*values = given
+	}
+}
+
+// parse returns the values of the flags. It does not check their combination.
+func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
+	limits := &wire.SignerLimits{Files: n.files, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
+	for _, name := range limits.Releases {
+		if err := wire.CheckReleaseName(name); err != nil {
+			return nil, fault.Usagef("--allow-release %q: %w", name, err)
+		}
+	}
+	limits.View = n.view
+	for _, dir := range n.fetch {
+		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
+			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
+		}
+		limits.Fetch = append(limits.Fetch, filepath.Clean(dir))
+	}
+	for _, text := range n.commands {
+		argv, err := signerfile.ParseCommand(text)
+		if err != nil {
+			return nil, fault.Usagef("--allow: %w", err)
+		}
+		limits.Commands = append(limits.Commands, argv)
+	}
+	for _, file := range n.scripts {
+		script, err := allowScript(file)
+		if err != nil {
+			return nil, fault.Usagef("--allow-script: %w", err)
+		}
+		limits.Scripts = append(limits.Scripts, script)
+	}
+	if n.untilSet {
+		until, err := parseDate(n.until)
+		if err != nil {
+			return nil, fault.Usagef("--until: %w", err)
+		}
+		if !until.After(now) {
+			return nil, fault.Usagef("--until: %s is in the past", n.until)
+		}
+		limits.Until = wire.Time{Time: until}
+	}
+	return limits, nil
+}
+
+// parseDate reads a time. A date alone means the start of that day in the local time zone, as it does for sshd.
+func parseDate(text string) (time.Time, error) {
+	t, err := parsetime.Parse(text, time.Local)
+	if errors.Is(err, parsetime.ErrForm) || t.UTC().Year() > 9999 {
+		return time.Time{}, fmt.Errorf("%q is not a date such as 2027-03-31 or 2027-03-31T18:00", text)
+	}
+	return t.UTC().Truncate(time.Second), err
+}
+
+// allowScript returns the limit that allows the script in a file, as fleet run --script sends it.
+func allowScript(file string) (wire.AllowedScript, error) {
+	f, err := textfile.Open(file)
+	if err != nil {
+		return wire.AllowedScript{}, err
+	}
+	defer f.Close()
+	saved, err := io.ReadAll(io.LimitReader(f, wire.MaxOrderInput+1))
+	switch {
+	case err != nil:
+		return wire.AllowedScript{}, err
+	case len(saved) == 0 || len(saved) > wire.MaxOrderInput:
+		return wire.AllowedScript{}, fmt.Errorf("%s is empty or longer than %d KiB", file, wire.MaxOrderInput>>10)
+	}
+	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: signerfile.ScriptName(filepath.Base(file))}, nil
+}

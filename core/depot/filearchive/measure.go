@@ -1,0 +1,95 @@
+package filearchive
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Loss is a property of a file that an archive does not keep.
+type Loss string
+
+// Each Loss is a phrase for a warning.
+const (
+	LosesMode         Loss = "setuid, setgid and sticky bits are dropped"
+	LosesCapabilities Loss = "capabilities are dropped"
+	LosesHardLink     Loss = "hard links arrive as copies"
+	LosesTarget       Loss = "links that leave the directory arrive without their targets"
+)
+
+// Survey describes what Packer.Add would pack.
+type Survey struct {
+	Bytes  int64
+	Losses map[Loss][]string // the paths
+
+	entries int
+	linked  map[[2]uint64]bool // the device and inode of each file with several names
+}
+
+// Measure surveys these paths, without reading the files. The error wraps ErrTooLarge if they exceed the limits of an archive.
+func Measure(paths []string) (Survey, error) {
+	s := Survey{Losses: map[Loss][]string{}, linked: map[[2]uint64]bool{}}
+	for _, path := range paths {
+		if err := s.addTree(path); err != nil {
+			return Survey{}, fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	return s, nil
+}
+
+func (s *Survey) addTree(top string) error {
+	root, err := filepath.EvalSymlinks(top)
+	if err != nil {
+		return err
+	}
+	return filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		if err != nil {
+			return err
+		}
+		s.entries++
+		if info.Mode().IsRegular() {
+			s.Bytes += info.Size()
+		}
+		if s.Bytes > MaxBytes || s.entries > MaxEntries {
+			return ErrTooLarge
+		}
+		below, _ := filepath.Rel(root, path) // Walk has joined them
+		for _, loss := range s.lossesOf(path, below, info) {
+			s.Losses[loss] = append(s.Losses[loss], filepath.Join(filepath.Base(top), below))
+		}
+		return nil
+	})
+}
+
+func (s *Survey) lossesOf(path, below string, info fs.FileInfo) (losses []Loss) {
+	if info.Mode()&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0 {
+		losses = append(losses, LosesMode)
+	}
+	if info.Mode().Type() == fs.ModeSymlink && leavesTree(path, below) {
+		losses = append(losses, LosesTarget)
+	}
+	if !info.Mode().IsRegular() {
+		return losses
+	}
+	if size, _ := unix.Lgetxattr(path, "security.capability", nil); size > 0 {
+		losses = append(losses, LosesCapabilities)
+	}
+	if st := info.Sys().(*syscall.Stat_t); st.Nlink > 1 {
+		id := [2]uint64{uint64(st.Dev), st.Ino}
+		if s.linked[id] {
+			losses = append(losses, LosesHardLink)
+		}
+		s.linked[id] = true
+	}
+	return losses
+}
+
+func leavesTree(link, below string) bool {
+	target, err := os.Readlink(link)
+	return err == nil && (strings.HasPrefix(target, "/") || !filepath.IsLocal(filepath.Join(filepath.Dir(below), target)))
+}

@@ -1,0 +1,242 @@
+// Package filearchive packs the files that travel with an order into a tar archive, and unpacks them.
+//
+// An archive has names, contents and permissions, but no owners and no times, so the same files give the same bytes.
+// Unpack treats it as hostile: it writes only below its directory, replaces nothing, and creates no special files.
+//
+// The package must not know how an archive travels.
+package filearchive
+
+import (
+	"archive/tar"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// Limits of one archive.
+const (
+	MaxBytes   = 2 << 30 // the contents of all files
+	MaxEntries = 100_000
+	// MaxDepth limits the levels of a fetched archive, because many tools cannot remove a much deeper tree.
+	MaxDepth = 100
+)
+
+// ErrTooLarge means that files exceed MaxBytes or MaxEntries.
+var ErrTooLarge = errors.New("the files exceed the limit of 2 GiB or 100,000 entries")
+
+var errTooDeep = fmt.Errorf("the path has more than %d levels", MaxDepth)
+
+func isTooDeep(name string) bool { return strings.Count(name, "/") >= MaxDepth }
+
+// The records of a PAX global header that say what is not in the archive.
+const (
+	recordSkipped = "FLEET.skipped"
+	recordFailed  = "FLEET.failed"
+)
+
+// Packer writes one archive.
+type Packer struct {
+	// Symlinks makes the archive contain the symbolic links below a directory. Otherwise they are skipped.
+	Symlinks bool
+	// Failed, if set, is told of each file that cannot be packed. The archive records the failure, and packing goes on.
+	// Without it, Add returns the failure.
+	Failed func(error)
+	// Fits, if set, returns an error if there is no space for a file of this size.
+	Fits func(size int64) error
+	// Open, if set, opens each file and directory for reading, or refuses it. It must not wait for a pipe.
+	Open func(path string) (*os.File, error)
+
+	out     *tar.Writer
+	names   map[string]bool
+	bytes   int64
+	entries int
+}
+
+// NewPacker returns a packer that writes to w.
+func NewPacker(w io.Writer) *Packer { return &Packer{out: tar.NewWriter(w), names: map[string]bool{}} }
+
+// Add packs a file or a directory under its last name. If the path itself is a symbolic link, Add follows it.
+func (p *Packer) Add(path string) error {
+	whole, err := filepath.Abs(path)
+	if err != nil {
+		return p.Fail(err)
+	}
+	return p.AddAs(path, filepath.Base(whole))
+}
+
+// AddAs is like Add, but chooses the name.
+func (p *Packer) AddAs(path, name string) error {
+	if p.names[name] || name == "/" {
+		return p.Fail(fmt.Errorf("%s: each path needs a last name of its own", path))
+	}
+	p.names[name] = true
+	info, err := p.stat(path)
+	if err != nil {
+		return p.Fail(err)
+	}
+	if !info.IsDir() && !info.Mode().IsRegular() {
+		return p.Fail(fmt.Errorf("%s is neither a regular file nor a directory", path))
+	}
+	return p.add(path, name, info)
+}
+
+func (p *Packer) open(path string) (*os.File, error) {
+	if p.Open != nil {
+		return p.Open(path)
+	}
+	return os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have become a pipe
+}
+
+func (p *Packer) stat(path string) (fs.FileInfo, error) {
+	if p.Open == nil {
+		return os.Stat(path)
+	}
+	file, err := p.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return file.Stat()
+}
+
+func (p *Packer) readDir(path string) ([]fs.DirEntry, error) {
+	dir, err := p.open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	entries, err := dir.ReadDir(-1)
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	return entries, err
+}
+
+// Fail records that something is missing from the archive. See Packer.Failed.
+func (p *Packer) Fail(err error) error {
+	if p.Failed == nil {
+		return err
+	}
+	p.Failed(err)
+	return p.note(recordFailed, err.Error())
+}
+
+// Close ends the archive.
+func (p *Packer) Close() error { return p.out.Close() }
+
+func (p *Packer) note(record, text string) error {
+	p.entries++
+	return p.out.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{record: text}})
+}
+
+func (p *Packer) add(path, name string, info fs.FileInfo) error {
+	if p.entries >= MaxEntries {
+		return ErrTooLarge
+	}
+	if p.Failed != nil && isTooDeep(name) {
+		return p.Fail(fmt.Errorf("%s: %w", path, errTooDeep))
+	}
+	header := &tar.Header{Name: name, Mode: int64(info.Mode().Perm())}
+	switch {
+	case info.IsDir():
+		return p.addDirectory(path, header)
+	case info.Mode().IsRegular():
+		return p.addFile(path, header)
+	case info.Mode().Type() == fs.ModeSymlink && p.Symlinks:
+		target, err := os.Readlink(path)
+		if err != nil {
+			return p.Fail(err)
+		}
+		header.Linkname = target
+		return p.begin(header, tar.TypeSymlink)
+	case p.Failed == nil:
+		return fmt.Errorf("%s is neither a regular file nor a directory", path)
+	}
+	return p.note(recordSkipped, path)
+}
+
+func (p *Packer) begin(header *tar.Header, kind byte) error {
+	p.entries++
+	header.Typeflag = kind
+	return p.out.WriteHeader(header)
+}
+
+func (p *Packer) addDirectory(path string, header *tar.Header) error {
+	entries, err := p.readDir(path)
+	if err != nil {
+		return p.Fail(err)
+	}
+	if err := p.begin(header, tar.TypeDir); err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err == nil {
+			err = p.add(path+"/"+entry.Name(), header.Name+"/"+entry.Name(), info)
+		} else {
+			err = p.Fail(err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addFile packs as many bytes as the file has when it is opened, so a log that grows is no error.
+func (p *Packer) addFile(path string, header *tar.Header) error {
+	file, err := p.open(path)
+	if err != nil {
+		return p.Fail(err)
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return p.Fail(err)
+	}
+	header.Size = info.Size()
+	if header.Size == 0 {
+		if n, _ := file.Read(make([]byte, 1)); n > 0 { // as in /proc
+			return p.Fail(fmt.Errorf("%s does not tell its size; copy it to a regular file first", path))
+		}
+	}
+	if p.bytes+header.Size > MaxBytes {
+		return p.Fail(fmt.Errorf("%s: %w", path, ErrTooLarge))
+	}
+	if p.Fits != nil {
+		if err := p.Fits(header.Size); err != nil {
+			return p.Fail(fmt.Errorf("%s: %w", path, err))
+		}
+	}
+	p.bytes += header.Size
+	if err := p.begin(header, tar.TypeReg); err != nil {
+		return err
+	}
+	source := &padded{file: file}
+	if _, err := io.CopyN(p.out, source, header.Size); err != nil {
+		return err
+	}
+	if source.err != nil {
+		return p.Fail(fmt.Errorf("cannot read all of %s: %v", path, source.err)) // a wrapped io.EOF could pass for the end of the archive
+	}
+	return nil
+}
+
+// padded reads a file, and zeros after its end or an error. The archive has already promised the size.
+type padded struct {
+	file *os.File
+	err  error
+}
+
+func (r *padded) Read(p []byte) (n int, _ error) {
+	if r.err == nil {
+		n, r.err = r.file.Read(p)
+		return n, nil
+	}
+	clear(p)
+	return len(p), nil
+}

@@ -1,0 +1,107 @@
+package filearchive
+
+import (
+	"archive/tar"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+)
+
+// Contents describes an archive that was unpacked. The texts come from the archive's author, and are not escaped.
+type Contents struct {
+	Files   int
+	Bytes   int64
+	Skipped []string // the first paths that were left out because of their kind
+	Failed  []string // the first reasons why a file is missing or incomplete
+}
+
+// Limits of each list in Contents.
+const (
+	maxNotes    = 20
+	maxNoteSize = 1 << 10
+)
+
+// Unpack creates the archive's entries in an empty directory. Only if the archive is "trusted" does it accept symbolic
+// links, and give the entries their modes whatever the umask. It reads r to its end, so that the reader can say
+// if something is missing.
+func Unpack(r io.Reader, dir string, trusted bool) (Contents, error) {
+	return unpack(r, dir, trusted, MaxEntries)
+}
+
+func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, error) {
+	var contents Contents
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return contents, err
+	}
+	defer root.Close()
+	archive := tar.NewReader(r)
+	created := 0
+	for range 2 * maxEntries { // a packer's notes can go beyond MaxEntries
+		header, err := archive.Next()
+		if err == io.EOF {
+			_, err = io.Copy(io.Discard, io.LimitReader(r, 1<<20))
+			return contents, err
+		}
+		if err != nil {
+			return contents, err
+		}
+		mode := fs.FileMode(header.Mode).Perm()
+		if !trusted {
+			mode &^= 0o022
+		}
+		if header.Typeflag != tar.TypeXGlobalHeader {
+			created++
+		}
+		switch {
+		case created > maxEntries:
+			err = ErrTooLarge
+		case !trusted && isTooDeep(header.Name):
+			err = errTooDeep
+		case header.Typeflag == tar.TypeXGlobalHeader:
+			contents.Skipped = withNote(contents.Skipped, header.PAXRecords[recordSkipped])
+			contents.Failed = withNote(contents.Failed, header.PAXRecords[recordFailed])
+		case header.Typeflag == tar.TypeDir:
+			mode |= 0o700
+			err = root.Mkdir(header.Name, mode)
+		case header.Typeflag == tar.TypeSymlink && trusted:
+			err = root.Symlink(header.Linkname, header.Name)
+		case header.Typeflag != tar.TypeReg:
+			err = fmt.Errorf("%q is neither a regular file nor a directory", header.Name)
+		case header.Size > MaxBytes-contents.Bytes:
+			err = ErrTooLarge
+		default:
+			contents.Files++
+			contents.Bytes += header.Size
+			mode |= 0o400
+			err = createFile(root, header.Name, mode, archive)
+		}
+		if err == nil && trusted && (header.Typeflag == tar.TypeDir || header.Typeflag == tar.TypeReg) {
+			err = root.Chmod(header.Name, mode)
+		}
+		if err != nil {
+			return contents, err
+		}
+	}
+	return contents, ErrTooLarge
+}
+
+func withNote(notes []string, text string) []string {
+	if text == "" || len(notes) == maxNotes {
+		return notes
+	}
+	return append(notes, text[:min(len(text), maxNoteSize)])
+}
+
+func createFile(root *os.Root, name string, mode fs.FileMode, content io.Reader) error {
+	file, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(file, content); err != nil {
+		file.Close()
+		return err
+	}
+	return file.Close()
+}

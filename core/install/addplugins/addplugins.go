@@ -1,0 +1,211 @@
+// Package addplugins makes the artifact for a machine from the stock artifact and the vendors' plugins on this computer.
+//
+// An update keeps a machine's plugins (R4). This could break wherever a machine changes its artifact, so each such place
+// calls artifact.Contents.CheckKept with the machine's own files, under the install lock: an install and an update over
+// SSH, agentd update, which also serves orders, and a bundle. What the plane says about plugins can only prevent an order.
+//
+// The person's key signs only what this computer has verified: the stock artifact by its signature, and each plugin by
+// the hash in a lock file. No byte comes from a machine or from the plane. The same stock artifact and plugins give the
+// same content hash on every computer, so colleagues do not replace each other's artifacts.
+//
+// The package knows nothing about machines, connections and command lines.
+package addplugins
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Composer verifies, packs and signs each artifact once, for all machines of a command. It is safe for concurrent use.
+type Composer struct {
+	Dirs    []string // where the stock artifacts are
+	Signers artifact.Signers
+	Catalog *plugin.Catalog
+	// Key returns the person's key, and a function that releases it.
+	Key   func() (ssh.Signer, func(), error)
+	Notef func(format string, args ...any)
+
+	stocks, packed, signed results[*artifact.Artifact]
+	builds                 results[[]plugin.Build]
+}
+
+// results remembers the first result for each key.
+type results[T any] struct{ byKey sync.Map }
+
+func (r *results[T]) get(key string, compute func() (T, error)) (T, error) {
+	first, _ := r.byKey.LoadOrStore(key, sync.OnceValues(compute))
+	return first.(func() (T, error))()
+}
+
+// Stock returns the artifact for a platform as it is on this computer.
+func (c *Composer) Stock(goos, goarch string) (*artifact.Artifact, error) {
+	return c.stocks.get(goos+"/"+goarch, func() (*artifact.Artifact, error) {
+		stock, err := artifact.Find(c.Dirs, goos, goarch, c.Signers)
+		if err != nil {
+			return nil, err
+		}
+		if newer := artifact.NewerIn(c.Dirs, goos, goarch, stock.Manifest.Version); newer != "" {
+			c.Notef("warning: fleet uses the agent %s in %s, although the newer %s is installed; to use the newer agent, "+
+				"move that directory away, and add your plugins with fleet plugin install", stock.Contents(), filepath.Dir(stock.Path), newer)
+		}
+		return stock, nil
+	})
+}
+
+// installed returns the builds for a platform of the plugins on this computer.
+func (c *Composer) installed(goos, goarch string) ([]plugin.Build, error) {
+	return c.builds.get(goos+"/"+goarch, func() ([]plugin.Build, error) {
+		builds, leftOut, err := c.Catalog.BuildsFor(goos, goarch)
+		for _, why := range leftOut {
+			c.Notef("warning: %s", why)
+		}
+		return builds, err
+	})
+}
+
+// Recipe describes an artifact that need not exist yet.
+type Recipe struct {
+	artifact.Contents
+	composer *Composer
+	stock    *artifact.Artifact
+	builds   []plugin.Build
+}
+
+func (c *Composer) newRecipe(goos, goarch string) (Recipe, error) {
+	stock, err := c.Stock(goos, goarch)
+	if err != nil {
+		return Recipe{}, err
+	}
+	r := Recipe{composer: c, stock: stock}
+	r.Version = stock.Manifest.Version
+	r.builds, err = c.installed(goos, goarch)
+	return r, err
+}
+
+// available lists the plugins that the stock artifact has from fleet artifact build --with, and then the installed plugins.
+func (r Recipe) available() []wire.MachinePlugin {
+	all := slices.Clone(r.stock.Plugins)
+	for _, b := range r.builds {
+		all = append(all, b.Plugin())
+	}
+	return all
+}
+
+// WithAll returns the recipe with all plugins of this computer, except for the named ones.
+func (c *Composer) WithAll(goos, goarch string, except ...string) (Recipe, error) {
+	r, err := c.newRecipe(goos, goarch)
+	if err != nil {
+		return r, err
+	}
+	newest := map[string]wire.MachinePlugin{}
+	for _, p := range r.available() {
+		if !slices.Contains(except, p.Name) && !artifact.NewerPlugin(newest[p.Name].Version, p.Version) {
+			newest[p.Name] = p
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(newest)) {
+		r.Plugins = append(r.Plugins, newest[name])
+	}
+	if len(r.Plugins) > wire.MaxPlugins && !r.isStock() {
+		return r, fault.New(fault.Refused, "artifact_refused", "too many plugins for one machine: %d (limit %d)", len(r.Plugins), wire.MaxPlugins).
+			WithHint("fleet plugin ls lists them, and fleet plugin rm removes one")
+	}
+	return r, nil
+}
+
+// WithExactly returns the recipe with the given plugins and no others. It fails if this computer lacks one of these builds.
+func (c *Composer) WithExactly(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
+	r, err := c.newRecipe(goos, goarch)
+	if err != nil {
+		return r, err
+	}
+	available := r.available()
+	for _, wanted := range plugins {
+		i := slices.IndexFunc(available, func(p wire.MachinePlugin) bool { return p.Name == wanted.Name && p.SHA256 == wanted.SHA256 })
+		if i < 0 {
+			return r, errLacks(wanted, artifact.Contents{Plugins: available}.Plugin(wanted.Name))
+		}
+		r.Plugins = append(r.Plugins, available[i])
+	}
+	return r, nil
+}
+
+func errLacks(wanted, other wire.MachinePlugin) error {
+	here := "lacks it"
+	if other.Name != "" {
+		here = "has another build, of version " + other.Version
+	}
+	return fault.New(fault.Refused, artifact.CodePluginKept, "the machine has the plugin %s, and this computer %s", wanted, here)
+}
+
+func (r Recipe) isStock() bool { return slices.Equal(r.Plugins, r.stock.Plugins) }
+
+// Pack returns the artifact, which has no signature unless it is the stock artifact. That is enough to find out whether a
+// machine has it.
+func (r Recipe) Pack() (*artifact.Artifact, error) {
+	if r.isStock() {
+		return r.stock, nil
+	}
+	key := r.stock.ID
+	for _, p := range r.Plugins {
+		key += " " + p.Name + " " + p.SHA256
+	}
+	return r.composer.packed.get(key, r.pack)
+}
+
+func (r Recipe) pack() (*artifact.Artifact, error) {
+	build, err := r.stock.Unpack()
+	if err != nil {
+		return nil, err
+	}
+	locked, err := lock.Parse(build.Files[artifact.Lock])
+	if err != nil {
+		return nil, fmt.Errorf("cannot add plugins to %s: %w", r.stock.Path, err)
+	}
+	for _, p := range r.stock.Plugins {
+		if !r.Has(p.Name) {
+			delete(build.Files, artifact.PluginPrefix+p.Name)
+			locked = locked.Without(artifact.PluginPrefix + p.Name)
+		}
+	}
+	for _, b := range r.builds {
+		if !slices.Contains(r.Plugins, b.Plugin()) {
+			continue
+		}
+		if build.Files[b.Entry.File], err = r.composer.Catalog.ReadBuild(b); err != nil {
+			return nil, err
+		}
+		locked = locked.With(b.Entry)
+	}
+	if build.Files[artifact.Lock], err = locked.Encode(); err != nil {
+		return nil, err
+	}
+	return build.Pack()
+}
+
+// Signed returns the signed artifact. The stock artifact needs no key.
+func (r Recipe) Signed() (*artifact.Artifact, error) {
+	packed, err := r.Pack()
+	if err != nil || r.isStock() {
+		return packed, err
+	}
+	return r.composer.signed.get(packed.ID, func() (*artifact.Artifact, error) {
+		key, release, err := r.composer.Key()
+		if f := fault.Of(err); f != nil {
+			return nil, fault.New(f.Exit, f.Code, "the agent %s needs your signature: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
+		}
+		defer release()
+		return packed.SignedWith(key)
+	})
+}

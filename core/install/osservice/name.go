@@ -1,0 +1,107 @@
+package osservice
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Hosts that share a home directory also share their service files, so each installation needs its own service
+// name, and must never write or remove another installation's files. The first installation uses serviceName.
+// Later ones append the name of their data directory. An install creates its installation ID before it looks
+// for other installations, so two concurrent installs cannot both conclude that they came first.
+
+// Systemd is the name of the plugin for systemd.
+const Systemd = "systemd"
+
+func hostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
+
+// RecordedName returns the registered service name for the installation in `data`. rec can be nil.
+func RecordedName(data string, rec *wire.ServiceRecord) string {
+	if rec != nil && agentpath.PerHost(data) && strings.Contains(rec.Unit, hostServiceName(data)) {
+		return hostServiceName(data)
+	}
+	return serviceName
+}
+
+// othersScript lists the other installations whose data directories are siblings of $1. $2 is the home
+// directory. The script exits with status unitTaken if an installation under a different XDG_DATA_HOME already
+// uses the default unit name.
+const othersScript = agentpath.UnitData + `
+d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
+[ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
+for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`
+
+const unitTaken = 90
+
+// SettleName sets Spec.Name to a name that no other installation uses. Call it before the service
+// files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
+func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
+	data := s.Spec.DataDir
+	s.Spec.Name = RecordedName(data, rec)
+	if s.Spec.Name != serviceName || !agentpath.PerHost(data) {
+		return nil
+	}
+	facts, err := h.Facts(ctx)
+	if err != nil {
+		return err
+	}
+	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data, facts.Home}})
+	if err != nil {
+		return fmt.Errorf("cannot look for other installations in the home directory: %w", err)
+	}
+	if others.Exit == unitTaken && s.Manager.Description().Name == Systemd {
+		s.Spec.Name = hostServiceName(data)
+		return nil
+	}
+	if others.Exit == 0 && len(others.Stdout) == 0 {
+		return nil
+	}
+	if own, err := s.ownsFiles(ctx, h); own || err != nil {
+		return err
+	}
+	// This installation switches to its own service name. Older versions of fleet gave every service the default
+	// name, so first stop any agent that still runs under it. Other hosts that share the home directory are not
+	// affected.
+	if err := s.Manager.Stop(ctx, s.Host, s.Spec); err != nil && rec != nil {
+		return err
+	}
+	s.Spec.Name = hostServiceName(data)
+	return nil
+}
+
+// ownsFiles reports whether a service file exists for Spec.Name and refers to this installation.
+func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
+	facts, err := s.Host.Facts(ctx)
+	if err != nil {
+		return false, err
+	}
+	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	if err != nil {
+		return false, err
+	}
+	for _, f := range rendered.Files {
+		have, _, err := h.ReadFile(ctx, f.Path, sdk.MaxRead)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, err
+		}
+		if mentions(have, s.Spec.DataDir, "") {
+			return true, nil
+		}
+	}
+	return len(rendered.Files) == 0, nil
+}
+
+// mentions reports whether a service file has a path that begins with `name` in the data directory. It searches only
+// for the end of the directory's path, because the file may contain the rest in escaped form.
+func mentions(file []byte, data, name string) bool {
+	return bytes.Contains(file, []byte("fleet-agent/"+path.Base(data)+"/"+name))
+}

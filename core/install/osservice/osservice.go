@@ -1,0 +1,215 @@
+// Package osservice describes the installed agent as a service and registers it.
+//
+// `fleet install` over SSH and `agentd enroll` on the machine itself register the same service with the same
+// service manager plugins. agentd contains no gRPC, so `agentd enroll` runs fleet-plugins to register the service.
+//
+// A registration can be interrupted and repeated. Each file is written completely or not
+// at all, the service record is written before the service is enabled, and a file that
+// already has the right content is not written again. An agent that a person has stopped
+// is never started (R29).
+//
+// The package must know nothing about the plane or credentials.
+package osservice
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/plugin/localhost"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Verb is the argument that makes fleet-plugins register the agent.
+const Verb = "register"
+
+// deadline is the time limit for the whole registration.
+const deadline = 3 * time.Minute
+
+type options struct {
+	dirs           agentpath.Dirs
+	scope, manager string
+	check          bool
+}
+
+// Main runs the program and returns its exit code. It prints one
+// wire.Registered document.
+func Main(args []string, version string, stdout, stderr io.Writer) int {
+	stderr = printable.Lines(stderr) // escape control characters, because plugins can write part of the text
+	var o options
+	f := flag.NewFlagSet("register", flag.ContinueOnError)
+	f.SetOutput(stderr)
+	f.StringVar(&o.dirs.Data, "data", "", "absolute path of the agent's data `directory`")
+	f.StringVar(&o.dirs.Runtime, "runtime", "", "absolute path of the `directory` for the agent's sockets")
+	f.StringVar(&o.scope, "scope", "", "`scope` of the service: user or system")
+	f.StringVar(&o.manager, "manager", "auto", "the `name` of the service manager plugin")
+	f.BoolVar(&o.check, "check", false, "only find out whether a service manager can run the agent")
+	if err := f.Parse(args); err != nil {
+		return 2
+	}
+	if f.NArg() > 0 || !filepath.IsAbs(o.dirs.Data) || !filepath.IsAbs(o.dirs.Runtime) || o.scope != agentpath.User && o.scope != agentpath.System {
+		fmt.Fprintln(stderr, "usage: register --data DIR --runtime DIR --scope user|system [--manager NAME] [--check]")
+		return 2
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, deadline)
+	defer cancel()
+	doc, err := run(ctx, o, version, stderr)
+	if err == nil {
+		err = json.NewEncoder(stdout).Encode(doc)
+	}
+	if err != nil {
+		fmt.Fprintln(stderr, err)
+		if hint := fault.Of(err).Hint; hint != "" {
+			fmt.Fprintln(stderr, hint)
+		}
+		return 1
+	}
+	return 0
+}
+
+func run(ctx context.Context, o options, version string, stderr io.Writer) (wire.Registered, error) {
+	facts, err := localhost.Gather()
+	if err != nil {
+		return wire.Registered{}, err
+	}
+	facts.Phase = sdk.PhaseChange
+	facts.Scope = sdk.Scope(o.scope)
+	facts.DataDir = o.dirs.Data
+	c, done, err := OwnPlugins(o.dirs.Data, version, stderr)
+	if err != nil {
+		return wire.Registered{}, err
+	}
+	defer done()
+	h := &localhost.Host{F: facts}
+	record, err := ReadRecord(ctx, h, o.dirs.Data)
+	if err != nil {
+		return wire.Registered{}, err
+	}
+	if o.manager == "auto" {
+		o.manager = ""
+	}
+	if record != nil && record.Scope == o.scope {
+		if o.manager != "" && o.manager != record.Manager {
+			return wire.Registered{}, fmt.Errorf("the agent is registered with %s; uninstall the agent before you change the service manager", record.Manager)
+		}
+		o.manager = record.Manager
+	}
+	managers := plugin.Managers{Names: []string{o.manager}}
+	if o.manager == "" {
+		all, _, err := c.Discover()
+		if err != nil {
+			return wire.Registered{}, err
+		}
+		managers = plugin.ServiceManagers(all, facts.OS, facts.Arch)
+	}
+	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
+		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
+		// therefore suggests using another account.
+		Otherwise: "run the bundle or agentd enroll as an account other than root; the agent then needs no service manager"}
+	m, found, err := l.Best(ctx, managers, o.scope)
+	if err != nil {
+		return wire.Registered{}, err
+	}
+	defer m.Close()
+	h.F.ServiceManager = m.Description().Name
+	if o.check {
+		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, Spec(o.dirs, o.scope, h.F.User))
+	}
+	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write}
+	if err := s.SettleName(ctx, h, record); err != nil {
+		return wire.Registered{}, err
+	}
+	doc, err := register(ctx, s)
+	flushErr := Flush(ctx, h) // also after a failure, because the service stays registered
+	return doc, cmp.Or(err, flushErr)
+}
+
+// OwnPlugins returns a catalog of the plugins in this program's directory, for the installation in `data`. Call
+// done() after the plugins have ended.
+func OwnPlugins(data, version string, stderr io.Writer) (_ *plugin.Catalog, done func(), _ error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return nil, nil, fmt.Errorf("cannot find the plugins: %w", err)
+	}
+	runBase := filepath.Join(data, "plugin")
+	if !plugin.FitsRunBase(runBase) {
+		runBase = "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())
+	}
+	c := plugin.ForMachine(exe, runBase)
+	c.Version = version
+	c.Log = hclog.New(&hclog.LoggerOptions{Name: "register", Level: hclog.Error, Output: stderr})
+	// If another process still has files in the directory, Remove fails and the directory stays.
+	return c, func() { os.Remove(runBase) }, nil
+}
+
+// register registers the service and starts it, unless a person stopped it.
+func register(ctx context.Context, s *Service) (wire.Registered, error) {
+	r, err := s.Register(ctx)
+	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats}
+	if err != nil {
+		return doc, err
+	}
+	if doc.Stopped, err = latched(s.Spec.Latch); err != nil || doc.Stopped {
+		return doc, err
+	}
+	switch {
+	case r.Before.State != sdk.StateRunning:
+		s.Start(ctx)
+	case r.Changed:
+		s.attempt(ctx, s.Manager.Restart) // a failure is reported only if the service is not running afterwards
+	}
+	return doc, s.AwaitRunning(ctx)
+}
+
+// latched reports whether a person has stopped the agent, that is, whether the latch file exists.
+func latched(latch string) (bool, error) {
+	_, err := os.Lstat(latch)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("cannot find out whether a person stopped the agent: %w", err)
+	}
+	return true, nil
+}
+
+// write replaces a file atomically.
+func write(_ context.Context, f sdk.File) (changed bool, err error) {
+	if f.Owner == "root" && os.Geteuid() != 0 {
+		return false, fmt.Errorf("only root can write %s; run this command as root", f.Path)
+	}
+	if have, err := os.ReadFile(f.Path); err == nil && bytes.Equal(have, f.Content) {
+		return false, nil
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, fmt.Errorf("cannot read the service file: %w", err)
+	}
+	if err := os.MkdirAll(filepath.Dir(f.Path), 0o755); err != nil {
+		return false, fmt.Errorf("cannot create the directory for the service file: %w", err)
+	}
+	if err := durable.WriteFile(f.Path, f.Content, f.Mode); err != nil {
+		return false, fmt.Errorf("cannot write the service file: %w", err)
+	}
+	return true, nil
+}

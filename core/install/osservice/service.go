@@ -1,0 +1,266 @@
+package osservice
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/startcommand"
+)
+
+// Manager is a running service manager plugin.
+type Manager interface {
+	sdk.ServiceManager
+	Description() sdk.Description
+	Close() error
+}
+
+// Launch returns a function that starts the named service manager plugin from the catalog.
+func Launch(c *plugin.Catalog) func(ctx context.Context, name string) (Manager, error) {
+	return func(ctx context.Context, name string) (Manager, error) {
+		s, err := c.LaunchService(ctx, name)
+		if err != nil {
+			return nil, err // returning s would produce a non-nil interface that holds a nil pointer
+		}
+		return s, nil
+	}
+}
+
+// Launcher starts service manager plugins for one machine.
+type Launcher struct {
+	Launch func(ctx context.Context, name string) (Manager, error)
+	Host   func(sdk.Description) sdk.Host // returns the Host through which the described plugin accesses the machine
+	Notef  func(format string, args ...any)
+	// Otherwise is the hint to show if no service manager can run the agent in system scope.
+	Otherwise string
+}
+
+// Best starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
+// stops the others. Parallel starts save time, because starting a plugin is mostly waiting.
+func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope string) (Manager, sdk.Detection, error) {
+	names := managers.Names
+	type candidate struct {
+		manager Manager
+		found   sdk.Detection
+		err     error
+	}
+	all := make([]candidate, len(names))
+	var wg sync.WaitGroup
+	for i, name := range names {
+		wg.Go(func() {
+			c := &all[i]
+			c.manager, c.err = l.Launch(ctx, name)
+			if c.err == nil {
+				c.found, c.err = c.manager.Detect(ctx, l.Host(c.manager.Description()))
+			}
+		})
+	}
+	wg.Wait()
+	best := -1
+	why := slices.Clone(managers.Refused)
+	for i, c := range all {
+		switch {
+		case c.err != nil:
+			why = append(why, names[i]+": "+c.err.Error())
+		case Unusable(c.found, scope) != "":
+			why = append(why, names[i]+": "+Unusable(c.found, scope))
+		case best < 0 || c.found.Score > all[best].found.Score:
+			best = i
+		}
+	}
+	for i, c := range all {
+		if i == best || c.manager == nil {
+			continue
+		}
+		if err := c.manager.Close(); err != nil {
+			l.Notef("cannot stop the service manager plugin: %v", err)
+		}
+	}
+	if best < 0 {
+		if len(why) == 1 && len(all) == 1 && all[0].err != nil {
+			return nil, sdk.Detection{}, all[0].err
+		}
+		return nil, sdk.Detection{}, NoManager(scope, why, l.Otherwise)
+	}
+	for _, w := range why {
+		l.Notef("cannot use service manager %s", w)
+	}
+	return all[best].manager, all[best].found, nil
+}
+
+// Unusable says why a service manager cannot run the agent in a scope. It returns "" if the
+// service manager can run the agent.
+func Unusable(d sdk.Detection, scope string) string {
+	switch {
+	case d.Score == 0 || len(d.Scopes) == 0:
+		return cmp.Or(d.Reason, "the plugin gives no reason")
+	case !slices.Contains(d.Scopes, sdk.Scope(scope)):
+		return fmt.Sprintf("it supports only %s scope", d.Scopes[0])
+	}
+	return ""
+}
+
+// NoManager returns the error for a machine on which no service manager can run the agent. `why` has one
+// reason for each service manager. In system scope, `otherwise` becomes the hint (see Launcher.Otherwise).
+func NoManager(scope string, why []string, otherwise string) error {
+	if len(why) == 0 {
+		return fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: fleet has no plugin for this system", scope).
+			WithHint("fleet plugin ls shows where fleet looks for plugins")
+	}
+	f := fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: %s", scope, strings.Join(why, "; "))
+	if scope == agentpath.System {
+		return f.WithHint("%s", otherwise)
+	}
+	return f
+}
+
+// Service is the agent's service on one machine.
+type Service struct {
+	Manager Manager
+	Found   *sdk.Detection // the result of Manager.Detect; if it is nil, Register calls Detect
+	Host    sdk.Host       // gives Manager access to the machine
+	Spec    sdk.Spec
+	// Write replaces a file atomically.
+	Write func(ctx context.Context, f sdk.File) (changed bool, err error)
+	// Sudo checks whether the account can use sudo, and if so enables sudo for commands that run through Host.
+	// Register calls Sudo only if lingering cannot be enabled without sudo. If Sudo is nil, Register does not use
+	// sudo.
+	Sudo func(ctx context.Context) (bool, error)
+
+	said string // the error and output from the last start attempt, which Failure reports
+}
+
+// Registration is the result of Register.
+type Registration struct {
+	Record  wire.ServiceRecord
+	Changed bool       // a service file has changed
+	Before  sdk.Status // the service's status before Register enabled it
+	Caveats []string   // limitations of the service, to show to the person
+}
+
+// Register writes the service files and the service record, and enables the service. It
+// does not start the service.
+func (s *Service) Register(ctx context.Context) (r Registration, err error) {
+	facts, err := s.Host.Facts(ctx)
+	if err != nil {
+		return r, err
+	}
+	if s.Found == nil {
+		found, err := s.Manager.Detect(ctx, s.Host)
+		if err != nil {
+			return r, err
+		}
+		s.Found = &found
+	}
+	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	if err != nil {
+		return r, err
+	}
+	// Create the log directory before writing the service files, because some service managers start a service as
+	// soon as its files exist.
+	if err := MakeLogDir(ctx, s.Host, s.Spec); err != nil {
+		return r, err
+	}
+	if err := s.writeGuard(ctx); err != nil {
+		return r, err
+	}
+	for _, f := range rendered.Files {
+		changed, err := s.Write(ctx, f)
+		if err != nil {
+			return r, err
+		}
+		r.Changed = r.Changed || changed
+	}
+	rendered.StartArgv = startcommand.Of(ctx, s.Manager, facts, s.Spec, rendered)
+	r.Record = record(s.Spec, s.Manager.Description(), *s.Found, rendered)
+	b, err := json.MarshalIndent(r.Record, "", "  ")
+	if err != nil {
+		return r, err
+	}
+	if _, err := s.Write(ctx, sdk.File{Path: path.Join(s.Spec.DataDir, agentpath.ServiceFile), Mode: 0o600, Content: append(b, '\n')}); err != nil {
+		return r, err
+	}
+	if r.Changed {
+		if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
+			return r, err
+		}
+	}
+	if r.Before, err = s.Manager.Status(ctx, s.Host, s.Spec); err != nil {
+		return r, err
+	}
+	r.Caveats = slices.Clone(rendered.Caveats)
+	if r.Changed || !r.Before.AtBoot {
+		err := s.Manager.Enable(ctx, s.Host, s.Spec)
+		switch {
+		case errors.Is(err, sdk.ErrUnsupported):
+			r.Caveats = append(r.Caveats, "the agent does not start after a reboot: "+strings.TrimPrefix(err.Error(), sdk.ErrUnsupported.Error()+": "))
+		case err != nil:
+			return r, err
+		}
+	}
+	if s.Spec.Scope == sdk.ScopeUser {
+		r.Caveats = append(r.Caveats, s.linger(ctx)...)
+	}
+	return r, nil
+}
+
+// linger enables systemd lingering if the service needs it to keep running after logout. On failure, it returns
+// a warning to show to the person.
+func (s *Service) linger(ctx context.Context) []string {
+	l, err := s.Manager.Linger(ctx, s.Host, s.Spec, true)
+	if err == nil && !l.Enabled && s.Sudo != nil {
+		var can bool
+		can, err = s.Sudo(ctx)
+		if can {
+			l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
+		}
+	}
+	switch {
+	case errors.Is(err, sdk.ErrUnsupported):
+	case err != nil:
+		return []string{"cannot check whether lingering is enabled for the account: " + err.Error()}
+	case !l.Enabled:
+		caveat := "the agent will stop when the account logs out"
+		if remedy := fault.SuggestedBy(s.Manager.Description().Name, l.Remedy); remedy != "" {
+			caveat += "; " + remedy
+		}
+		return []string{caveat}
+	}
+	return nil
+}
+
+// AwaitRunning waits until the service manager reports that the service is running.
+func (s *Service) AwaitRunning(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout+5*time.Second)
+	defer cancel()
+	var st sdk.Status
+	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
+	for {
+		now, err := s.Manager.Status(ctx, s.Host, s.Spec)
+		if err == nil { // keep the previous status if this call has timed out
+			st = now
+		}
+		switch {
+		case err != nil && ctx.Err() == nil:
+			return s.explain(ctx, "cannot read the status of the agent's service", err)
+		case st.State == sdk.StateRunning:
+			return nil
+		case st.State == sdk.StateFailed || ctx.Err() != nil:
+			return s.Failure(ctx, fmt.Sprintf("the agent is not running: its service has state %q, details %q", st.State, st.Detail))
+		}
+		pauses.Wait(ctx) // if the context ends, the next round reports the last status
+	}
+}

@@ -1,0 +1,111 @@
+package osservice
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+const (
+	// maxQuoted is how many bytes of a command's output or a log are quoted in an error.
+	maxQuoted = 2 << 10
+	// logLines is how many lines of the service's log an error shows.
+	logLines = 5
+	// logTimeout is the timeout for reading the service's log.
+	logTimeout = 10 * time.Second
+)
+
+// MakeLogDir creates the service's log directory. agentd cannot do this itself, because the service manager
+// opens the log file before it starts agentd.
+func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"mkdir", "-p", "-m", "700", path.Dir(s.LogFile)}})
+	if err == nil && r.Exit != 0 {
+		err = errors.New(lastBytes(r.Stderr))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot create the service's log directory: %w", err)
+	}
+	return nil
+}
+
+// Start asks the service manager to start the service. Call AwaitRunning to learn whether it started. Start
+// saves any error and output, so that Failure can report them.
+func (s *Service) Start(ctx context.Context) { s.attempt(ctx, s.Manager.Start) }
+
+// Restart restarts the service. Unlike Start, it returns any error at once, because AwaitRunning could mistake
+// the old process for a restarted one.
+func (s *Service) Restart(ctx context.Context) error {
+	return s.explain(ctx, "cannot restart the agent", s.attempt(ctx, s.Manager.Restart))
+}
+
+// explain turns a service manager error into a Failure. Other errors, such as a lost connection or a crashed
+// plugin, are returned unchanged.
+func (s *Service) explain(ctx context.Context, problem string, err error) error {
+	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
+		return err
+	}
+	if !strings.Contains(s.said, err.Error()) {
+		problem += ": " + err.Error()
+	}
+	f := s.Failure(ctx, problem)
+	f.Err = err
+	return f
+}
+
+func (s *Service) attempt(ctx context.Context, do func(context.Context, sdk.Host, sdk.Spec) error) error {
+	h := &overheard{Host: s.Host}
+	err := do(ctx, h, s.Spec)
+	if s.said = ""; err != nil {
+		s.said = "\nthe start failed: " + err.Error()
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !strings.Contains(s.said, h.printed) {
+		s.said += "\nthe service manager printed: " + h.printed
+	}
+	return err
+}
+
+// overheard is a Host that records the most recent non-empty command output, because a plugin's error may not
+// include that text.
+type overheard struct {
+	sdk.Host
+	mu      sync.Mutex
+	printed string
+}
+
+func (h *overheard) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
+	r, err := h.Host.Run(ctx, c)
+	if text := strings.TrimSpace(lastBytes(r.Stdout) + "\n" + lastBytes(r.Stderr)); text != "" {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.printed = text
+	}
+	return r, err
+}
+
+// Failure returns the error for a service that does not work. The error includes the output from the last
+// start attempt, the log's location and the last log lines. Failure works even if ctx is already canceled.
+func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
+	defer cancel()
+	where := s.Spec.LogFile + " on the machine"
+	r, _ := s.Host.Run(ctx, sdk.Command{Argv: []string{"tail", "-n", fmt.Sprint(logLines), s.Spec.LogFile}})
+	log := lastBytes(r.Stdout)
+	if own, err := s.Manager.Logs(ctx, s.Host, s.Spec, logLines); err == nil && lastBytes(own) != "" && lastBytes(own) != log {
+		where, log = "kept by "+s.Manager.Description().Name+" for "+s.Spec.Name, lastBytes(own)
+	}
+	if log == "" {
+		return fault.New(fault.Failure, "service_failed", "%s%s\nthe service's log (%s) is empty or cannot be read", problem, s.said, where)
+	}
+	return fault.New(fault.Failure, "service_failed", "%s%s\nthe service's log (%s) ends with:\n%s", problem, s.said, where, log)
+}
+
+func lastBytes(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuoted):])) }

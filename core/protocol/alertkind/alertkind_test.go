@@ -1,0 +1,25 @@
+package alertkind
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestEveryKindIsCountedAndNotified(t *testing.T) {
+	now := time.Now()
+	wrong := wire.Overview{CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{}, Backup: &wire.BackupState{Overdue: true},
+		Expiring: []wire.Expiry{{}}, ExpiringKeys: []wire.ExpiringKey{{}}, FailedOrders: 1, PausedBatches: []wire.Batch{{}},
+		Stragglers: map[string]int{wire.MaterialGate: 2}, GateRefused: &wire.GateRefused{}}
+	well := wire.Overview{Backup: &wire.BackupState{}, Stragglers: map[string]int{wire.MaterialGate: 0}}
+	for _, k := range Kinds {
+		wrong.Concerns = []wire.Concern{{Kind: k.Name, Count: 1}}
+		if k.Count(&wrong, now) != 1 || k.Count(&well, now) != 0 {
+			t.Errorf("%s has a wrong count", k.Name)
+		}
+		if k.Notice != OwnEvents && len(k.Find(&wrong, now)) != 1 {
+			t.Errorf("%s causes no notification", k.Name)
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package filecopy
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Destination is the target of a copy: an open parent directory and a name inside it. If the name is empty, the
+// source's contents are copied directly into the directory.
+type Destination struct {
+	path    string // the path of the copy, for messages
+	dir     *os.File
+	name    string
+	dirOnly bool   // the path ended in a slash, so the copy must be a directory
+	as      string // wire.TreeInside or wire.TreeNamed
+}
+
+// Close closes the directory.
+func (d *Destination) Close() error { return d.dir.Close() }
+
+// Within reports whether the destination is inside the source. Copying a directory into
+// itself would never end.
+func (d *Destination) Within(s *Source) bool {
+	if s.file == nil || kindOf(s.st) != unix.S_IFDIR {
+		return false
+	}
+	at := d.dir
+	defer func() {
+		if at != d.dir {
+			at.Close()
+		}
+	}()
+	for last := (version{}); ; {
+		st, err := statFile(at)
+		if err != nil {
+			return false
+		}
+		v := version{dev: uint64(st.Dev), ino: st.Ino}
+		if v.dev == uint64(s.st.Dev) && v.ino == s.st.Ino {
+			return true
+		}
+		if v == last { // the root directory is its own parent
+			return false
+		}
+		last = v
+		up, err := openDirAt(at, "..")
+		if err != nil {
+			return false
+		}
+		if at != d.dir {
+			at.Close()
+		}
+		at = up
+	}
+}
+
+// As reports how OpenDestination interpreted the path: wire.TreeInside if the copy is stored inside
+// the directory at this path, and wire.TreeNamed if the copy itself gets this path.
+func (d *Destination) As() string { return d.as }
+
+// Path returns the path of the copy, for messages.
+func (d *Destination) Path() string { return d.path }
+
+// OpenDestination opens the destination of a copy, with the rules of cp(1):
+//
+//   - If the destination path is an existing directory, the copy is stored in it under the name of the
+//     source (base). If base is not a file name, for example ".", the source's content goes directly into
+//     the directory.
+//   - If the destination path is a file or does not exist, the copy gets exactly this path. Symbolic
+//     links are followed.
+//
+// The first attempt of a copy can create a directory at the destination path. Later attempts must still
+// treat the path as the first one did, so they pass the value that Destination.As returned then. The first
+// attempt passes "".
+func OpenDestination(t Files, at, base, as string) (*Destination, error) {
+	st, err := t.Stat(at)
+	switch {
+	case err == nil && st.IsDir() && as != wire.TreeNamed:
+		dir, err := openDirectory(t, at)
+		if err != nil {
+			return nil, err
+		}
+		d := &Destination{path: strings.TrimRight(at, "/") + "/" + base, dir: dir, name: base, as: wire.TreeInside}
+		if base == "" || base == "." || base == ".." || base == "/" {
+			d.name, d.path = "", at
+		} else if err := checkName(1, base); err != nil {
+			dir.Close()
+			return nil, wire.Refuse(wire.CodeBadRequest, "%q is not a file name", base)
+		}
+		return d, nil
+	case as == wire.TreeInside:
+		return nil, wire.Refuse(wire.CodeNotADir, "%s is no longer a directory", at)
+	case err == nil, errors.Is(err, fs.ErrNotExist):
+	default:
+		return nil, refusal(err, at)
+	}
+	at, err = target(t, at)
+	if err != nil {
+		return nil, refusal(err, at)
+	}
+	name, parent := path.Base(strings.TrimRight(at, "/")), "."
+	if i := strings.LastIndexByte(strings.TrimRight(at, "/"), '/'); i >= 0 {
+		parent = at[:i+1]
+	}
+	if checkName(1, name) != nil {
+		return nil, wire.Refuse(wire.CodeNotFound, "%s: no such directory", at)
+	}
+	dir, err := openDirectory(t, parent)
+	if err != nil {
+		return nil, err
+	}
+	return &Destination{path: at, dir: dir, name: name, dirOnly: strings.HasSuffix(at, "/"), as: wire.TreeNamed}, nil
+}
+
+func openDirectory(t Files, at string) (*os.File, error) {
+	dir, err := t.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, refusal(err, at)
+	}
+	return dir, nil
+}
+
+// target follows the symbolic links in the last element of a path.
+func target(t Files, at string) (string, error) {
+	for range 40 { // Linux follows at most 40 symbolic links
+		st, err := t.Lstat(strings.TrimRight(at, "/"))
+		if errors.Is(err, fs.ErrNotExist) || err == nil && st.Mode()&fs.ModeSymlink == 0 {
+			return at, nil
+		}
+		if err != nil {
+			return at, err
+		}
+		to, err := t.Readlink(strings.TrimRight(at, "/"))
+		if err != nil {
+			return at, err
+		}
+		if !strings.HasPrefix(to, "/") {
+			dir := "."
+			if i := strings.LastIndexByte(strings.TrimRight(at, "/"), '/'); i >= 0 {
+				dir = at[:i+1]
+			}
+			to = strings.TrimRight(dir, "/") + "/" + to
+		}
+		at = to
+	}
+	return at, unix.ELOOP
+}

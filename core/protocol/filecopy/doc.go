@@ -1,0 +1,43 @@
+// Package filecopy copies files and directories over a connection. It implements
+// fleet-tree/1, the protocol between fleet cp and an agent after the HTTP Upgrade.
+// One side is the sender and the other one the receiver. Both sides of every copy
+// use this package.
+//
+// The sender reads the directory tree and sends without waiting for answers. A small file is a single
+// frame. The sender announces a large file early, so that the receiver's answer has usually arrived before
+// the content must be sent. Blocks of large files can also be sent over additional connections. In the
+// code, each connection is called a lane. frame.go describes the frames.
+//
+// The package guarantees the following:
+//
+//   - A copy changes nothing outside its destination, and neither side has to trust the other. The receiving
+//     side chooses and opens the destination. A frame identifies a new file by its parent directory's number
+//     and a single file name. The name cannot be empty, "." or "..", and it contains no slash and no zero byte.
+//     The receiver creates, opens, renames and removes only such names, relative to the descriptor of that
+//     directory. It never follows a symbolic link, neither one that existed before nor one that the sender has
+//     just created. The receiver's frames contain no file names that the sender would open.
+//   - A file name always refers to the complete old content or to the complete new
+//     content. The receiver writes to a temporary file in the same directory, and
+//     verifies the checksum of each block before it writes the block. It renames the
+//     temporary file after the last block. If this replaces a file, the new file is
+//     flushed to disk before the rename, and gets the old file's mode, owner and
+//     attributes. ReceiveOptions.InPlace gives up this guarantee.
+//   - A finished copy survives a power cut. The receiver flushes once, after the last file and before it reports
+//     the result.
+//   - An interrupted copy can continue. A large file gets the same temporary name in every attempt, and the
+//     temporary file is kept unless the disk is full. The next attempt hashes that file's blocks, and the
+//     sender skips the blocks that already match. It therefore does not matter how the last attempt ended.
+//     The next attempt also skips finished files that have the same size and the same modification time in
+//     nanoseconds, unless they are older than the receiving process. A later command skips them by their hashes
+//     (see resume.go).
+//   - Opening a file never blocks, and the package opens no devices. It checks the
+//     type first, and opens only regular files and directories, with O_NONBLOCK.
+//   - The sender skips and reports a file that changes while it is being read. Of a file that only grows, it sends
+//     what was there at the start (see live.go).
+//   - No entry replaces another entry of the same copy because the destination ignores case (see caseGuard).
+//   - Memory use does not depend on the size of the tree. The sender reads directories
+//     in pieces, and limits how far it reads ahead (aheadMost). The receiver limits
+//     how many files and directories the sender can keep open.
+//
+// The package knows nothing about HTTP, tokens, machines or terminals.
+package filecopy

@@ -1,0 +1,25 @@
+package filecopy
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// flushFileSystem flushes all file systems, because macOS has no syncfs. The second call empties the cache of the
+// drive (F_FULLFSYNC).
+func flushFileSystem(dir *os.File) error {
+	if err := unix.Sync(); err != nil {
+		return err
+	}
+	return dir.Sync()
+}
+
+// flushInOrder makes the content of a file reach the disk before any later change does. It avoids os.File.Sync, which
+// waits until the drive has emptied its cache (F_FULLFSYNC). A copy does that once, at its end.
+func flushInOrder(file *os.File) error {
+	if _, err := unix.FcntlInt(file.Fd(), unix.F_BARRIERFSYNC, 0); err == nil {
+		return nil
+	}
+	return retry(func() error { return unix.Fsync(int(file.Fd())) }) // not every file system has barriers
+}

@@ -1,0 +1,409 @@
+package filecopy
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// Type is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
+// MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds. Modes have the
+// nine permission bits of chmod(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
+// the copy starts (see Sum).
+type Type byte
+
+// The sender sends these frames. Directories and large files are numbered separately, each starting at 1, in
+// the order sent. In the fields below, "u32 directory" and "u32 file" are these numbers. "u32 parent" is the
+// number of the directory that contains the entry. "u64 block" is the index of a block in its file, from 0.
+// "u64 count" is how many blocks the frame describes, starting with that block.
+//
+// Directory 0 is the directory that the receiver has opened as the destination. It gets a single
+// entry. The frame of this entry contains no name, because the receiver chooses the name.
+const (
+	Dir     Type = 'D' // u32 directory, u32 parent, u32 mode, i64 time, name
+	DirUp   Type = 'X' // u32 directory: all its entries were sent
+	Symlink Type = 'L' // u32 parent, i64 time, u16 length of the name, name, target
+	Small   Type = 'F' // u32 parent, u32 mode, i64 time, sum, u16 length of the name, name, content
+	Large   Type = 'Q' // u32 file, u32 parent, u32 mode, i64 time, u64 size, u8 1 if it has holes, name
+	Ask     Type = 'R' // u32 file, u64 block: requests the hashes of the receiver's existing blocks, from this one on
+	Block   Type = 'B' // u32 file, u64 block, sum, content
+	Keep    Type = 'K' // u32 file, u64 block, u64 count: the receiver's existing blocks are correct
+	Hole    Type = 'Z' // u32 file, u64 block, u64 count: the blocks contain only zeros
+	End     Type = 'E' // u32 file: all its blocks were sent
+	Drop    Type = 'A' // u32 file: it will not be copied
+	Query   Type = 'W' // u32 parent, i64 time, u64 size, name: requests the hash of an existing file (see resume.go)
+	Same    Type = 'S' // u8 1 if the file was announced, and then as Query: the existing file is correct
+	Over    Type = 'T' // the whole copy was sent
+)
+
+// The receiver sends these frames.
+const (
+	Go   Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
+	Have Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
+	Hash Type = 'w' // the SHA-256 of a file, or nothing; answers Query
+	Ack  Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
+	Done Type = 'd' // JSON Result; the last frame
+)
+
+// Both sides send these frames.
+const (
+	Trouble Type = 'P' // JSON Problem: a file or directory that is not copied
+	Noop    Type = 'N' // no payload; shows that the connection still works
+)
+
+// A Go frame contains one of these verdicts.
+const (
+	Send    = 0 // send the content
+	There   = 1 // do not send the content, because an earlier attempt finished the file
+	Refused = 2 // the file cannot be copied; a Trouble frame contains the reason
+)
+
+const (
+	// BlockSize is the size of a large file's blocks in bytes. The last one can be shorter.
+	BlockSize = 256 << 10
+	// MaxSmall is the largest content of a Small frame in bytes.
+	MaxSmall = 128 << 10
+	// MaxPayload is the longest payload in bytes.
+	MaxPayload = BlockSize + 64
+	// haveAtOnce is the maximum number of hashes that the receiver sends for one Ask.
+	haveAtOnce = 4096
+	maxName    = 255
+	maxSize    = 1 << 60
+	maxTarget  = 4096
+	maxDoc     = 64 << 10
+	headerLen  = 5
+	hashLen    = sha256.Size
+)
+
+// ErrMalformed is wrapped by every error about an invalid frame from the other side.
+var ErrMalformed = errors.New("the other side of the copy violated the protocol")
+
+func malformed(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrMalformed, fmt.Sprintf(format, args...))
+}
+
+// Reader reads frames. The payload of a frame is valid until the next call of Next.
+type Reader struct {
+	r    io.Reader
+	head [headerLen]byte
+	buf  []byte
+}
+
+// NewReader returns a Reader for r. The Reader makes many small reads, so r should be buffered.
+func NewReader(r io.Reader) *Reader { return &Reader{r: r} }
+
+// Next returns the next frame. If the stream ends between two frames, the error is io.EOF.
+// If it ends within a frame, the error is io.ErrUnexpectedEOF.
+func (r *Reader) Next() (Type, []byte, error) {
+	if _, err := io.ReadFull(r.r, r.head[:]); err != nil {
+		return 0, nil, err
+	}
+	n := binary.BigEndian.Uint32(r.head[1:])
+	if n > MaxPayload {
+		return 0, nil, malformed("frame of %d bytes is too long", n)
+	}
+	if cap(r.buf) < int(n) {
+		r.buf = make([]byte, max(int(n), 4<<10))
+	}
+	p := r.buf[:n]
+	if _, err := io.ReadFull(r.r, p); err != nil {
+		if err == io.EOF {
+			err = io.ErrUnexpectedEOF
+		}
+		return 0, nil, err
+	}
+	return Type(r.head[0]), p, nil
+}
+
+// swap gives the Reader a new buffer. The payload that Next last returned remains in the old buffer, so the next call
+// of Next does not overwrite it.
+func (r *Reader) swap(buf []byte) { r.buf = buf }
+
+// begin appends the type of a frame and leaves room for its length.
+func begin(b []byte, t Type) []byte { return append(b, byte(t), 0, 0, 0, 0) }
+
+// finish fills in the length of the frame that starts at b[at].
+func finish(b []byte, at int) []byte {
+	n := len(b) - at - headerLen
+	if n > MaxPayload {
+		panic("tree: payload too long")
+	}
+	binary.BigEndian.PutUint32(b[at+1:], uint32(n))
+	return b
+}
+
+// appendRaw appends a frame with the given type and payload to b.
+func appendRaw(b []byte, t Type, payload []byte) []byte {
+	at := len(b)
+	return finish(append(begin(b, t), payload...), at)
+}
+
+func u32(b []byte, n uint32) []byte { return binary.BigEndian.AppendUint32(b, n) }
+func u64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
+
+// dirFrame is the payload of Dir.
+type dirFrame struct {
+	id, parent uint32
+	mode       uint32
+	mtime      int64
+	name       string
+}
+
+func (f dirFrame) append(b []byte) []byte {
+	at := len(b)
+	b = u64(u32(u32(u32(begin(b, Dir), f.id), f.parent), f.mode), uint64(f.mtime))
+	return finish(append(b, f.name...), at)
+}
+
+// symlinkFrame is the payload of Symlink.
+type symlinkFrame struct {
+	dir          uint32
+	mtime        int64
+	name, target string
+}
+
+func (f symlinkFrame) append(b []byte) []byte {
+	at := len(b)
+	b = u64(u32(begin(b, Symlink), f.dir), uint64(f.mtime))
+	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
+	return finish(append(append(b, f.name...), f.target...), at)
+}
+
+// smallFrame is the payload of Small. `content` is valid until the next frame is read.
+type smallFrame struct {
+	dir     uint32
+	mode    uint32
+	mtime   int64
+	sum     [hashLen]byte
+	name    string
+	content []byte
+}
+
+func (f smallFrame) append(b []byte) []byte {
+	at := len(b)
+	b = u64(u32(u32(begin(b, Small), f.dir), f.mode), uint64(f.mtime))
+	b = append(b, f.sum[:]...)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
+	return finish(append(append(b, f.name...), f.content...), at)
+}
+
+// largeFrame is the payload of Large.
+type largeFrame struct {
+	id, dir uint32
+	mode    uint32
+	mtime   int64
+	size    int64
+	sparse  bool
+	name    string
+}
+
+func (f largeFrame) append(b []byte) []byte {
+	at := len(b)
+	b = u64(u64(u32(u32(u32(begin(b, Large), f.id), f.dir), f.mode), uint64(f.mtime)), uint64(f.size))
+	sparse := byte(0)
+	if f.sparse {
+		sparse = 1
+	}
+	return finish(append(append(b, sparse), f.name...), at)
+}
+
+// blocks returns how many blocks a file of this size has.
+func blocks(size int64) int64 { return (size + BlockSize - 1) / BlockSize }
+
+func appendBlock(b []byte, id uint32, index int64, sum [hashLen]byte, data []byte) []byte {
+	at := len(b)
+	b = u64(u32(begin(b, Block), id), uint64(index))
+	return finish(append(append(b, sum[:]...), data...), at)
+}
+
+// appendRange appends a Keep, Hole or Ask. An Ask has no count.
+func appendRange(b []byte, t Type, id uint32, first, count int64) []byte {
+	at := len(b)
+	b = u64(u32(begin(b, t), id), uint64(first))
+	if t != Ask {
+		b = u64(b, uint64(count))
+	}
+	return finish(b, at)
+}
+
+// appendID appends a frame whose only payload is a file or directory number.
+func appendID(b []byte, t Type, id uint32) []byte {
+	at := len(b)
+	return finish(u32(begin(b, t), id), at)
+}
+
+func appendGo(b []byte, id uint32, verdict byte, there int64) []byte {
+	at := len(b)
+	return finish(u64(append(u32(begin(b, Go), id), verdict), uint64(there)), at)
+}
+
+func appendHave(b []byte, id uint32, first int64, sums []byte) []byte {
+	at := len(b)
+	return finish(append(u64(u32(begin(b, Have), id), uint64(first)), sums...), at)
+}
+
+func appendAck(b []byte, files, bytes int64) []byte {
+	at := len(b)
+	return finish(u64(u64(begin(b, Ack), uint64(files)), uint64(bytes)), at)
+}
+
+func appendJSON(b []byte, t Type, v any) []byte {
+	doc, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // cannot happen: the value contains only strings and numbers
+	}
+	return appendRaw(b, t, doc)
+}
+
+// fields reads the fields of a payload in order. If the payload is too short, the missing
+// fields are zero and err is set.
+type fields struct {
+	p   []byte
+	err error
+}
+
+func (f *fields) take(n int) []byte {
+	if f.err != nil || len(f.p) < n {
+		if f.err == nil {
+			f.err = malformed("frame is too short")
+		}
+		return nil
+	}
+	b := f.p[:n]
+	f.p = f.p[n:]
+	return b
+}
+
+func (f *fields) u8() byte {
+	if b := f.take(1); b != nil {
+		return b[0]
+	}
+	return 0
+}
+
+func (f *fields) u16() int {
+	if b := f.take(2); b != nil {
+		return int(binary.BigEndian.Uint16(b))
+	}
+	return 0
+}
+
+func (f *fields) u32() uint32 {
+	if b := f.take(4); b != nil {
+		return binary.BigEndian.Uint32(b)
+	}
+	return 0
+}
+
+func (f *fields) i64() int64 {
+	if b := f.take(8); b != nil {
+		return int64(binary.BigEndian.Uint64(b))
+	}
+	return 0
+}
+
+// count reads a number that must not be negative.
+func (f *fields) count() int64 {
+	n := f.i64()
+	if n < 0 && f.err == nil {
+		f.err = malformed("negative number")
+		return 0
+	}
+	return n
+}
+
+func (f *fields) hash() (h [hashLen]byte) {
+	copy(h[:], f.take(hashLen))
+	return h
+}
+
+func (f *fields) rest() []byte {
+	b := f.p
+	f.p = nil
+	return b
+}
+
+// end returns the first error. Unread bytes at the end of the payload are an error too.
+func (f *fields) end() error {
+	if f.err == nil && len(f.p) > 0 {
+		f.err = malformed("frame has %d bytes too many", len(f.p))
+	}
+	return f.err
+}
+
+func parseDir(p []byte) (d dirFrame, err error) {
+	f := fields{p: p}
+	d = dirFrame{id: f.u32(), parent: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), name: string(f.rest())}
+	return d, errors.Join(f.end(), checkName(d.parent, d.name))
+}
+
+func parseSymlink(p []byte) (l symlinkFrame, err error) {
+	f := fields{p: p}
+	l.dir, l.mtime = f.u32(), f.i64()
+	l.name = string(f.take(f.u16()))
+	l.target = string(f.rest())
+	if err := errors.Join(f.end(), checkName(l.dir, l.name)); err != nil {
+		return l, err
+	}
+	if l.target == "" || len(l.target) > maxTarget || strings.ContainsRune(l.target, 0) {
+		return l, malformed("invalid symbolic link target %q", l.target)
+	}
+	return l, nil
+}
+
+func parseSmall(p []byte) (s smallFrame, err error) {
+	f := fields{p: p}
+	s.dir, s.mode, s.mtime, s.sum = f.u32(), f.u32()&0o777, f.i64(), f.hash()
+	s.name = string(f.take(f.u16()))
+	s.content = f.rest()
+	if err := errors.Join(f.end(), checkName(s.dir, s.name)); err != nil {
+		return s, err
+	}
+	if len(s.content) > MaxSmall {
+		return s, malformed("small file of %d bytes is too long", len(s.content))
+	}
+	return s, nil
+}
+
+func parseLarge(p []byte) (l largeFrame, err error) {
+	f := fields{p: p}
+	l = largeFrame{id: f.u32(), dir: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), size: f.count(), sparse: f.u8() != 0, name: string(f.rest())}
+	if l.size > maxSize {
+		return l, malformed("file of %d bytes is too long", l.size)
+	}
+	return l, errors.Join(f.end(), checkName(l.dir, l.name))
+}
+
+// parseRange reads the payload of Ask, Keep or Hole. The caller checks the range.
+func parseRange(t Type, p []byte) (id uint32, first, count int64, err error) {
+	f := fields{p: p}
+	id, first = f.u32(), f.count()
+	if t != Ask {
+		count = f.count()
+	}
+	return id, first, count, f.end()
+}
+
+func parseID(p []byte) (uint32, error) {
+	f := fields{p: p}
+	id := f.u32()
+	return id, f.end()
+}
+
+// checkName returns an error if name is not a plain file name, for example because it contains a
+// slash. The top-level entry (in directory 0) must have an empty name.
+func checkName(dir uint32, name string) error {
+	switch {
+	case dir == 0 && name == "":
+		return nil
+	case dir == 0:
+		return malformed("the sender named the destination %q, but only the receiver may choose that name", name)
+	case name == "" || name == "." || name == ".." || len(name) > maxName || strings.ContainsAny(name, "/\x00"):
+		return malformed("%q is not a file name", name)
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package filecopy
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A rename cannot replace a bind-mounted file, a file in a directory that the account may not write, or a file of
+// another owner. With ReceiveOptions.InPlace, the receiver writes into the existing file. It truncates the file only
+// after the last block, so that a copy of a file onto itself loses nothing.
+
+// InPlaceHint tells a person how to write a file for which RenameRefused is true.
+const InPlaceHint = "--in-place writes into the existing file, which is not atomic"
+
+// RenameRefused reports whether an attempt to replace a file has failed for a reason that may not apply to writing
+// into the file.
+func RenameRefused(err error) bool {
+	if e := new(wire.Refusal); errors.As(err, &e) {
+		return e.Code == wire.CodeForbidden
+	}
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EROFS) || errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV)
+}
+
+// suggestInPlace returns the error for a file that was not written. It names --in-place if that would work.
+func (r *Receiver) suggestInPlace(d *inDir, name string, err error) error {
+	if r.o.InPlace || !RenameRefused(err) {
+		return err
+	}
+	old, _ := replaceable(d.fd, name)
+	if old == nil || unix.Faccessat(int(d.fd.Fd()), name, unix.W_OK, 0) != nil {
+		return err
+	}
+	return wire.Refuse(wire.CodeForbidden, "%s; %s", refusal(err, "cannot replace "+pathOf(d, name)).Msg, InPlaceHint)
+}
+
+// openInPlace opens an existing regular file for writing, and returns its size.
+func openInPlace(dir *os.File, name string) (*os.File, int64, error) {
+	file, err := openAt(dir, name, unix.O_RDWR|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	st, err := statFile(file)
+	if err == nil && kindOf(st) != unix.S_IFREG {
+		err = errNotRegular
+	}
+	if err != nil {
+		file.Close()
+		return nil, 0, err
+	}
+	return file, st.Size, nil
+}
+
+// openExisting makes f write into the existing file. The old content counts as an earlier attempt, so equal blocks
+// are not sent, and holes overwrite it.
+func (f *inFile) openExisting() error {
+	file, size, err := openInPlace(f.dir.fd, f.to)
+	f.file = file
+	f.inPlace = true
+	f.there = blocks(min(size, f.size))
+	return err
+}
+
+// overwriteSmall writes a small file into the existing one, or creates it.
+func overwriteSmall(d *inDir, name string, f smallFrame) error {
+	old, err := replaceable(d.fd, name)
+	if err != nil {
+		return err
+	}
+	if old == nil {
+		return placeNew(d, name, f)
+	}
+	file, _, err := openInPlace(d.fd, name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if _, err := file.Write(f.content); err != nil {
+		return err
+	}
+	if err := file.Truncate(int64(len(f.content))); err != nil {
+		return err
+	}
+	return finishInPlace(d.fd, file, name, f.mtime)
+}
+
+// finishInPlace flushes and closes a file that was written in place. The flush at the end of the copy would miss a
+// file that is mounted from another file system.
+func finishInPlace(dir, file *os.File, name string, mtime int64) error {
+	setTimeAt(dir, name, mtime) // ignore the error: only the owner may set the time
+	return errors.Join(unlessUnsupported(flushInOrder(file)), file.Close())
+}

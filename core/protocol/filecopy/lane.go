@@ -1,0 +1,180 @@
+package filecopy
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"sync"
+	"time"
+)
+
+const (
+	// stallTimeout is the read timeout on each connection. The write timeout is twice as long.
+	stallTimeout = 60 * time.Second
+	// beat is the interval between keepalive (Noop) frames on an idle connection.
+	beat = 15 * time.Second
+	// laneBuffer is how many bytes can wait to be sent in one lane.
+	laneBuffer = 1 << 20
+	// gathered is how many bytes of small frames accumulate before they are sent together.
+	gathered = 32 << 10
+	// MaxLanes is the maximum number of extra connections that one copy can use.
+	MaxLanes = 16
+)
+
+// lane is one of the connections that a copy uses. put() only adds frames to a buffer, and a goroutine sends
+// them. The copy can therefore read from the disk and send at the same time. All methods except Next are safe
+// for concurrent use.
+type lane struct {
+	conn net.Conn
+	*Reader
+	in *bufio.Reader // buffers the data that Reader reads
+
+	mu     sync.Mutex
+	moved  *sync.Cond // broadcast when any field below changes
+	buf    []byte     // frames waiting to be sent
+	corked bool       // buf is not sent until more is added or flush is called
+	spare  []byte     // the buffer that was sent last, for reuse
+	ended  bool       // close was called
+	err    error
+	wrote  bool // something was sent since the last check by pulse()
+
+	wg   sync.WaitGroup
+	stop func() bool
+	quit chan struct{}
+}
+
+// newLane starts the goroutines of a lane. The connection is closed when the context ends.
+func newLane(ctx context.Context, conn net.Conn) *lane {
+	in := bufio.NewReaderSize(patient{conn}, 64<<10)
+	l := &lane{conn: conn, Reader: NewReader(in), in: in, quit: make(chan struct{})}
+	l.moved = sync.NewCond(&l.mu)
+	l.stop = context.AfterFunc(ctx, func() { l.fail(context.Cause(ctx)) })
+	l.wg.Go(l.send)
+	l.wg.Go(l.pulse)
+	return l
+}
+
+// patient is a connection that sets a new deadline before each read.
+type patient struct{ net.Conn }
+
+func (p patient) Read(b []byte) (int, error) {
+	p.SetReadDeadline(time.Now().Add(stallTimeout))
+	return p.Conn.Read(b)
+}
+
+// put sends a frame. It waits while the buffer is full.
+func (l *lane) put(frame func([]byte) []byte) error { return l.append(frame, 0) }
+
+// gather is like put, but batches small frames. The batch is sent on the next put or flush, or once it reaches
+// `gathered` bytes. Batching pays off because one write costs about the same for thirty small frames as for
+// one.
+func (l *lane) gather(frame func([]byte) []byte) error { return l.append(frame, gathered) }
+
+// flush sends the gathered frames.
+func (l *lane) flush() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.corked {
+		l.corked = false
+		l.moved.Broadcast()
+	}
+}
+
+// append adds a frame to the buffer. If the buffer is then shorter than `enough` bytes, it is not sent
+// until more frames are added or flush is called.
+func (l *lane) append(frame func([]byte) []byte, enough int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.buf) >= laneBuffer && l.err == nil && !l.ended {
+		l.moved.Wait()
+	}
+	if l.err != nil {
+		return l.err
+	}
+	if l.ended {
+		return io.ErrClosedPipe
+	}
+	l.buf = frame(l.buf)
+	l.wrote = true
+	if l.corked = len(l.buf) < enough; !l.corked {
+		l.moved.Broadcast()
+	}
+	return nil
+}
+
+// waiting returns how many bytes are waiting to be sent.
+func (l *lane) waiting() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.buf)
+}
+
+func (l *lane) send() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for {
+		for (len(l.buf) == 0 || l.corked) && !l.ended && l.err == nil {
+			l.moved.Wait()
+		}
+		if l.err != nil || len(l.buf) == 0 {
+			return
+		}
+		out := l.buf
+		l.buf, l.spare = l.spare[:0], nil
+		l.moved.Broadcast()
+		l.mu.Unlock()
+		l.conn.SetWriteDeadline(time.Now().Add(2 * stallTimeout))
+		_, err := l.conn.Write(out)
+		l.mu.Lock()
+		l.spare = out
+		if err != nil && l.err == nil {
+			l.err = err
+			l.moved.Broadcast()
+		}
+	}
+}
+
+// pulse sends a Noop after each interval in which nothing else was sent (see the constant beat).
+// Otherwise the other side would treat the connection as lost.
+func (l *lane) pulse() {
+	t := time.NewTicker(beat)
+	defer t.Stop()
+	for {
+		select {
+		case <-l.quit:
+			return
+		case <-t.C:
+		}
+		l.mu.Lock()
+		if !l.wrote && len(l.buf) == 0 && !l.ended && l.err == nil {
+			l.buf = appendRaw(l.buf, Noop, nil)
+			l.moved.Broadcast()
+		}
+		l.wrote = false
+		l.mu.Unlock()
+	}
+}
+
+// fail closes the connection at once.
+func (l *lane) fail(err error) {
+	l.mu.Lock()
+	if l.err == nil {
+		l.err = err
+	}
+	l.moved.Broadcast()
+	l.mu.Unlock()
+	l.conn.Close()
+}
+
+// close sends the buffered frames, and then closes the connection.
+func (l *lane) close() {
+	l.mu.Lock()
+	l.ended = true
+	l.moved.Broadcast()
+	l.mu.Unlock()
+	close(l.quit)
+	l.wg.Wait()
+	l.stop()
+	l.conn.Close()
+}

@@ -1,0 +1,109 @@
+package filecopy
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/maphash"
+	"io"
+	"os"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// This file handles files whose size, as stat reports it, does not describe their content.
+//
+// The kernel generates the files in /proc and /sys while they are read. Their size is 0 or one page, and they use no
+// blocks. The sender reads such a file to its end before it announces the size.
+//
+// A log grows while it is read. The sender sends as many bytes as there were at the start, and then reads them a second
+// time. All first reads precede all second reads, so equal results show that the file began with exactly these bytes at
+// one moment. A file that is rewritten while it grows fails this comparison.
+
+// maxGenerated limits the content of a generated file, which is held in memory. Some files in /proc have no end.
+const maxGenerated = 32 << 20
+
+// mayBeGenerated reports whether the file looks like one in /proc or /sys. An empty file does too, which is harmless.
+func mayBeGenerated(st *unix.Stat_t) bool { return st.Blocks == 0 && st.Size <= MaxSmall }
+
+// Content returns the content of an open regular file, with its true size. `at` names the file in errors.
+func Content(file *os.File, at string) (*io.SectionReader, error) {
+	st, err := statFile(file)
+	if err != nil {
+		return nil, err
+	}
+	if !mayBeGenerated(st) {
+		return io.NewSectionReader(file, 0, st.Size), nil
+	}
+	content, err := readGenerated(file, at)
+	return io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))), err
+}
+
+// readGenerated reads a file to its end. It avoids os.File.Read, which would wait for more in a file such as /proc/kmsg.
+func readGenerated(file *os.File, at string) ([]byte, error) {
+	var content []byte
+	buf := smallBuffers.Get().(*[]byte)
+	defer smallBuffers.Put(buf)
+	for len(content) <= maxGenerated {
+		n, err := unix.Pread(int(file.Fd()), *buf, int64(len(content)))
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return nil, err
+		case n == 0:
+			return content, nil
+		default:
+			content = append(content, (*buf)[:n]...)
+		}
+	}
+	return nil, wire.Refuse(wire.CodeTooLarge, "%s has no size, and its content is too long (limit %d bytes)", at, maxGenerated)
+}
+
+// blockDigest combines the checksums of a file's blocks, in any order. It is safe for concurrent use.
+type blockDigest struct {
+	seed  maphash.Seed
+	total atomic.Uint64
+}
+
+func (d *blockDigest) add(index int64, sum [hashLen]byte) {
+	d.total.Add(maphash.Bytes(d.seed, binary.BigEndian.AppendUint64(sum[:], uint64(index))))
+}
+
+// verify returns an error unless the blocks that were sent are the start of the file as it was at one moment.
+func (s *Sender) verify(o *outFile) error {
+	now, err := statFile(o.file)
+	if err != nil || o.generated != nil || versionOf(now) == o.was {
+		return err
+	}
+	changed := wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
+	onlyRenamed := now.Size == o.was.size && mtimeOf(now) == o.was.mtime // as by logrotate
+	if now.Size <= o.was.size && !onlyRenamed {
+		return changed
+	}
+	second := blockDigest{seed: o.sent.seed}
+	buf := make([]byte, BlockSize)
+	err = s.spans(o, func(hole bool, first, count int64) error {
+		for i := first; !hole && i < first+count; i++ {
+			data, err := o.read(i, buf)
+			if err = errors.Join(err, s.ctx.Err()); err != nil {
+				return err
+			}
+			second.add(i, s.o.Sum.of(data))
+		}
+		return nil
+	})
+	if err == nil && second.total.Load() != o.sent.total.Load() {
+		return changed
+	}
+	return err
+}
+
+// stillBeginsWith reports whether a second read of a small file finds the same start.
+func stillBeginsWith(fd int, start []byte) bool {
+	second := make([]byte, len(start))
+	n, err := readAll(fd, second, int64(len(start)))
+	return err == nil && bytes.Equal(second[:n], start)
+}

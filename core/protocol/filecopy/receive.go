@@ -1,0 +1,371 @@
+package filecopy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// maxDirs limits how many directories the sender can keep open.
+	maxDirs = 4096
+	// maxFiles limits how many large files the sender can keep open.
+	maxFiles = 64
+	// ackEvery is the minimum time between two Ack frames.
+	ackEvery = 100 * time.Millisecond
+	// endTimeout is how long the connection stays open after a failure, so that the sender can read
+	// the reason.
+	endTimeout = 10 * time.Second
+)
+
+// ReceiveOptions configures a Receiver.
+type ReceiveOptions struct {
+	Sum       Sum  // must be the same as the sender's
+	Recursive bool // accept directories and symbolic links too
+	// Again is true when resuming an interrupted copy. A large file is then skipped if it already exists with
+	// the same size and modification time.
+	Again bool
+	// Resume is true if an earlier command has left this copy unfinished. Files are then skipped only by their hashes.
+	Resume bool
+	// InPlace writes into existing files instead of replacing them.
+	InPlace bool
+	// Trouble is called for each file or directory that is not copied. Progress is called with the
+	// number of files and bytes written so far. Several goroutines call these functions.
+	Trouble  func(Problem)
+	Progress func(files, bytes int64)
+	// Written is called with the path of each file or link that the copy has changed, also by several goroutines.
+	Written func(path string)
+	// WantsLanes is called once, when the sender announces the first file that is large enough to
+	// be copied faster over additional connections (see AddLane).
+	WantsLanes func()
+}
+
+// Receiver receives one copy.
+type Receiver struct {
+	o    ReceiveOptions
+	dst  *Destination
+	ctx  context.Context
+	end  context.CancelCauseFunc
+	main *lane
+	wg   sync.WaitGroup // waits for the writers and for the goroutines of the additional lanes
+
+	// Only the goroutine that calls Run uses these fields.
+	batch   []smallJob      // small files that have not been given to a writer yet
+	work    chan []smallJob // small files for the writers
+	blocks  chan blockJob   // blocks from the main lane, for the writers
+	queries chan inQuery    // for the goroutine that hashes existing files
+	frames  chan []byte     // free buffers for Block frames
+	written fileSystems     // the file systems to flush at the end
+	names   *caseGuard
+
+	mu       sync.Mutex
+	settled  *sync.Cond // broadcast when any count below decreases, or when the copy fails
+	lanes    []*lane    // the additional connections, excluding the main lane
+	dirs     map[uint32]*inDir
+	files    map[uint32]*inFile
+	lastDir  uint32 // the highest directory number so far
+	lastFile uint32
+	began    bool  // the top-level entry (in directory 0) has arrived
+	wanted   bool  // WantsLanes was called
+	over     bool  // the sender has sent everything, or the copy has failed
+	fatal    error // why this side ended the copy
+	result   Result
+	bytes    int64 // number of bytes written so far
+	pending  int   // number of small files and directories that are not finished
+	writing  int   // number of blocks that are being written, from all lanes
+	acked    time.Time
+}
+
+// NewReceiver returns a Receiver for the sender at the other end of the connection. The copy ends
+// when the context ends.
+func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o ReceiveOptions) *Receiver {
+	ctx, end := context.WithCancelCause(ctx)
+	o.Again = o.Again || o.Resume
+	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, main: newLane(ctx, conn), dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
+	r.settled = sync.NewCond(&r.mu)
+	r.written = fileSystems{}
+	r.names = newCaseGuard()
+	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true}
+	return r
+}
+
+// AddLane adds a connection over which the sender can send blocks of large files.
+func (r *Receiver) AddLane(conn net.Conn) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.over || r.fatal != nil || r.ctx.Err() != nil || len(r.lanes) >= MaxLanes {
+		return errors.New("the copy accepts no further connections")
+	}
+	l := newLane(r.ctx, conn)
+	r.lanes = append(r.lanes, l)
+	r.wg.Go(func() {
+		for {
+			t, p, err := l.Next()
+			if err == nil && t != Noop {
+				if t != Block {
+					err = malformed("frame %q is not allowed on an additional connection", t)
+				} else {
+					err = r.block(p)
+				}
+			}
+			if err != nil {
+				r.lost(err)
+				return
+			}
+		}
+	})
+	return nil
+}
+
+// lost handles an error on an extra connection or in a writer goroutine. It aborts the copy unless all files
+// are already complete.
+func (r *Receiver) lost(err error) {
+	r.mu.Lock()
+	over := r.over && len(r.files) == 0
+	r.mu.Unlock()
+	if over {
+		return
+	}
+	if e := new(wire.Refusal); errors.As(err, &e) || errors.Is(err, ErrMalformed) {
+		r.giveUp(err)
+		return
+	}
+	r.end(err)
+}
+
+// giveUp ends the copy and tells the sender why. Run ignores the frames that still arrive.
+func (r *Receiver) giveUp(err error) {
+	r.mu.Lock()
+	if r.fatal != nil {
+		r.mu.Unlock()
+		return
+	}
+	r.fatal = err
+	r.settled.Broadcast()
+	result := r.result
+	r.mu.Unlock()
+	e := refusal(err, r.dst.path)
+	if errors.Is(err, ErrMalformed) {
+		e = wire.Refuse(wire.CodeBadRequest, "%v", err)
+	}
+	result.Error = &wire.ErrorDetail{Code: e.Code, Message: e.Msg, Hint: e.Hint}
+	time.AfterFunc(endTimeout, func() { r.end(err) })
+	r.main.put(func(b []byte) []byte { return appendJSON(b, Done, result) })
+}
+
+// Run receives the copy. It closes all connections, but not the destination.
+func (r *Receiver) Run() (Result, error) {
+	err := r.receive()
+	r.placeBatch()
+	if r.work != nil {
+		close(r.work)
+	}
+	if r.queries != nil {
+		close(r.queries)
+	}
+	if r.blocks != nil {
+		close(r.blocks)
+	}
+	r.mu.Lock()
+	told := r.fatal != nil // giveUp has reported the error to the sender
+	if told {
+		err = r.fatal
+	} else if err != nil && r.ctx.Err() != nil {
+		err = context.Cause(r.ctx)
+	}
+	lanes := r.lanes
+	r.over = true
+	r.mu.Unlock()
+	if err == nil {
+		r.main.put(func(b []byte) []byte { return appendJSON(b, Done, r.result) })
+	} else if !told {
+		r.end(err)
+	}
+	r.main.close()
+	r.end(io.ErrClosedPipe)
+	r.wg.Wait()
+	for _, l := range lanes {
+		l.close()
+	}
+	r.tidy()
+	r.written.close()
+	return r.result, err
+}
+
+// tidy closes unfinished files and directories. It keeps a partial file only if it is worth resuming. If the
+// disk is full, it removes all partial files to free the space.
+func (r *Receiver) tidy() {
+	e := new(wire.Refusal)
+	full := errors.As(r.fatal, &e) && e.Code == wire.CodeDiskFull
+	for _, f := range r.files {
+		f.dropped = f.dropped || full
+		f.leave()
+		if f.inPlace && f.written > 0 {
+			r.wrote(f.dir, f.to)
+		}
+	}
+	for id, d := range r.dirs {
+		if id != 0 && d.fd != r.dst.dir && d.fd != nil {
+			d.fd.Close()
+		}
+	}
+}
+
+func (r *Receiver) receive() error {
+	for {
+		// The read below may block, so hand the partial batch of small files to the writer goroutines first.
+		if r.main.in.Buffered() < headerLen {
+			r.placeBatch()
+		}
+		t, p, err := r.main.Next()
+		if err != nil {
+			if err == io.EOF {
+				err = io.ErrUnexpectedEOF
+			}
+			return err
+		}
+		r.mu.Lock()
+		ended := r.fatal != nil
+		r.mu.Unlock()
+		if ended {
+			continue
+		}
+		if t == Over {
+			r.placeBatch()
+			return r.finishAndFlush()
+		}
+		if err := r.handle(t, p); err != nil {
+			if e := new(wire.Refusal); !errors.As(err, &e) && !errors.Is(err, ErrMalformed) {
+				return err
+			}
+			r.giveUp(err)
+		}
+	}
+}
+
+// finishAndFlush returns nil only if the whole copy is on the disk.
+func (r *Receiver) finishAndFlush() error {
+	if err := r.finish(); err != nil {
+		return err
+	}
+	if err := r.flush(); err != nil {
+		failure := refusal(err, r.dst.path)
+		r.giveUp(failure)
+		return failure
+	}
+	return nil
+}
+
+// finish waits until the remaining blocks have arrived on all lanes and the writers are done.
+func (r *Receiver) finish() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.began {
+		return nil // no entry has arrived, and the sender has already reported why
+	}
+	stop := context.AfterFunc(r.ctx, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.settled.Broadcast()
+	})
+	defer stop()
+	for len(r.files) > 0 || r.pending > 0 {
+		if r.fatal != nil || r.ctx.Err() != nil {
+			return errors.Join(r.fatal, context.Cause(r.ctx))
+		}
+		if len(r.lanes) == 0 && r.writing == 0 && len(r.files) > 0 {
+			return malformed("the sender did not send all blocks of a file")
+		}
+		r.settled.Wait()
+	}
+	if len(r.dirs) != 1 {
+		return malformed("the sender did not finish every directory")
+	}
+	return nil
+}
+
+func (r *Receiver) handle(t Type, p []byte) error {
+	switch t {
+	case Small:
+		return r.small(p)
+	case Block:
+		return r.later(p)
+	case Dir:
+		return r.dir(p)
+	case DirUp:
+		return r.dirUp(p)
+	case Symlink:
+		return r.symlink(p)
+	case Large:
+		return r.large(p)
+	case Ask:
+		return r.ask(p)
+	case Query:
+		return r.query(p)
+	case Same:
+		return r.same(p)
+	case Keep, Hole:
+		return r.span(t, p)
+	case End, Drop:
+		return r.ended(t, p)
+	case Trouble:
+		var problem Problem
+		if err := json.Unmarshal(p, &problem); err != nil {
+			return malformed("problem report is not JSON")
+		}
+		r.trouble(problem)
+		return nil
+	case Noop:
+		return nil
+	}
+	return malformed("unknown frame %q", byte(t))
+}
+
+// trouble passes a problem to the ReceiveOptions.Trouble callback.
+func (r *Receiver) trouble(p Problem) {
+	if r.o.Trouble != nil {
+		r.o.Trouble(p)
+	}
+}
+
+// wrote passes an entry to the ReceiveOptions.Written callback.
+func (r *Receiver) wrote(d *inDir, name string) {
+	if r.o.Written != nil {
+		r.o.Written(pathOf(d, name))
+	}
+}
+
+// fail reports to both sides that the file or directory at path could not be written. The copy then
+// continues without it. If the disk is full, fail returns an error instead, which ends the copy,
+// because no other file could be written either.
+func (r *Receiver) fail(path string, err error) error {
+	if wire.DiskFull(err) {
+		return refusal(err, path)
+	}
+	p := problem(path, err)
+	r.trouble(p)
+	return r.main.put(func(b []byte) []byte { return appendJSON(b, Trouble, p) })
+}
+
+// ack reports the progress to both sides, unless the last report was less than ackEvery ago.
+func (r *Receiver) ack() error {
+	r.mu.Lock()
+	now := time.Now()
+	if now.Sub(r.acked) < ackEvery {
+		r.mu.Unlock()
+		return nil
+	}
+	r.acked = now
+	files, bytes := r.result.Files, r.bytes
+	r.mu.Unlock()
+	if r.o.Progress != nil {
+		r.o.Progress(files, bytes)
+	}
+	return r.main.put(func(b []byte) []byte { return appendAck(b, files, bytes) })
+}

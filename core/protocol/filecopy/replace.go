@@ -1,0 +1,181 @@
+package filecopy
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// replaceable checks whether the named entry may be overwritten. If it is a regular file, replaceable returns
+// its stat result. If it is missing or is a symbolic link, the result is nil; the copy then replaces the link
+// itself, not its target. Any other file type, such as a directory, is an error.
+func replaceable(dir *os.File, name string) (*unix.Stat_t, error) {
+	st, err := statAt(dir, name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	switch kindOf(st) {
+	case unix.S_IFREG:
+		return st, nil
+	case unix.S_IFLNK:
+		return nil, nil
+	}
+	return nil, wire.Refuse(wire.CodeExists, "cannot replace %s: it is a %s", name, typeName(kindOf(st)))
+}
+
+// placeSymlink creates a symbolic link. The link replaces an existing file or link with the same name.
+func placeSymlink(dir *os.File, name, target string, mtime int64) error {
+	if _, err := replaceable(dir, name); err != nil {
+		return err
+	}
+	tmp := randomName()
+	if err := symlinkAt(dir, tmp, target); err != nil {
+		return err
+	}
+	setTimeAt(dir, tmp, mtime) // ignore the error: some file systems do not store timestamps for links
+	if err := renameAt(dir, tmp, name); err != nil {
+		removeAt(dir, tmp)
+		return err
+	}
+	return nil
+}
+
+// placeSmall creates or replaces a small file.
+func placeSmall(d *inDir, name string, f smallFrame) error {
+	if !d.fresh {
+		old, err := replaceable(d.fd, name)
+		if err != nil {
+			return err
+		}
+		if old != nil {
+			return replaceSmall(d.fd, name, f, old)
+		}
+	}
+	return placeNew(d, name, f)
+}
+
+func replaceSmall(dir *os.File, name string, f smallFrame, old *unix.Stat_t) error {
+	tmp := randomName()
+	file, err := openAt(dir, tmp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err = file.Write(f.content); err == nil {
+		err = place(dir, file, tmp, name, f.mode, f.mtime, old)
+	}
+	if err != nil {
+		file.Close()
+		removeAt(dir, tmp)
+	}
+	return err
+}
+
+// placeNew writes a file under a name that does not exist yet. Like readSmallAt, it makes as few
+// system calls as possible.
+func placeNew(d *inDir, name string, f smallFrame) error {
+	tmp := randomName()
+	fd, err := openFD(d.fd, tmp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, f.mode|0o600)
+	if err != nil {
+		return err
+	}
+	if err = writeAll(fd, f.content); err == nil {
+		err = d.permit(fd, f.mode)
+	}
+	if closed := unix.Close(fd); err == nil && closed != unix.EINTR { // ignore EINTR: the descriptor is closed anyway
+		err = closed
+	}
+	if err == nil {
+		err = setTimeAt(d.fd, tmp, f.mtime)
+	}
+	if err == nil {
+		err = renameAt(d.fd, tmp, name)
+	}
+	if err != nil {
+		removeAt(d.fd, tmp)
+	}
+	return err
+}
+
+// permit restores any permission bits that the umask or a default ACL removed when the file was created. Within
+// a directory, all files with the same mode lose the same bits, so permit checks the first file and caches the
+// result.
+func (d *inDir) permit(fd int, mode uint32) error {
+	const whole, less = 1 << 30, 1 << 31 // flags in d.made: new files keep all mode bits (whole) or lose some (less)
+	made := d.made.Load()
+	if made != mode|whole && made != mode|less {
+		var st unix.Stat_t
+		if err := retry(func() error { return unix.Fstat(fd, &st) }); err != nil {
+			return err
+		}
+		made = mode | less
+		if permOf(&st) == mode {
+			made = mode | whole
+		}
+		d.made.Store(made)
+	}
+	if made == mode|whole {
+		return nil
+	}
+	return retry(func() error { return unix.Fchmod(fd, mode) })
+}
+
+// place sets a temporary file's mode and modification time, closes it, and renames it into place. When it
+// overwrites a file (`old` is not nil), it preserves that file's mode, owner and attributes. In that case it
+// also syncs before the rename, so that a crash cannot lose both the old and the new content.
+func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *unix.Stat_t) error {
+	if old != nil {
+		mode = permOf(old)
+		if err := own(file, old); err != nil {
+			return err
+		}
+		if was, st, err := openRegularAt(dir, name); err == nil {
+			if st.Ino == old.Ino {
+				durable.CopyAttributes(was, file)
+			}
+			was.Close()
+		}
+	}
+	if mode != 0o600 || old != nil {
+		// The mode is set after own(), because changing the owner clears setuid.
+		if err := file.Chmod(durable.Mode(mode)); err != nil {
+			return err
+		}
+	}
+	if err := setTimeAt(dir, tmp, mtime); err != nil {
+		return err
+	}
+	if old != nil {
+		if err := flushInOrder(file); err != nil {
+			return err
+		}
+	}
+	if err := file.Close(); err != nil {
+		return err
+	}
+	return renameAt(dir, tmp, name)
+}
+
+// own gives a file the owner and group of the file that it replaces. If the account is not allowed
+// to do that, the copy fails: it must not silently change who owns the file.
+func own(file *os.File, old *unix.Stat_t) error {
+	now, err := statFile(file)
+	if err != nil || now.Uid == old.Uid && now.Gid == old.Gid {
+		return err
+	}
+	uid := -1
+	if now.Uid != old.Uid {
+		uid = int(old.Uid)
+	}
+	if err := file.Chown(uid, int(old.Gid)); err != nil {
+		return wire.Refuse(wire.CodeForbidden, "cannot keep the owner of the existing file (uid %d, gid %d)", old.Uid, old.Gid)
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+package filecopy
+
+import (
+	"errors"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Problem describes why a file or directory was not copied.
+type Problem = wire.CopyProblem
+
+// Result holds the totals of a copy, as reported by the receiver.
+type Result struct {
+	Files       int64 `json:"files"`
+	Directories int64 `json:"directories"`
+	Links       int64 `json:"links"`
+	Bytes       int64 `json:"bytes"` // total size of the finished files
+	Kept        int64 `json:"kept"`  // the part of Bytes that an earlier attempt had copied
+	// Error says why the copy was aborted. It is nil if the copy ran to the end.
+	Error *wire.ErrorDetail `json:"error,omitempty"`
+}
+
+// failure returns Error as a Go error. It drops the hint, because the remote receiver wrote it and a person
+// could mistake it for fleet's own advice.
+func (r *Result) failure() error {
+	return &wire.Refusal{Code: r.Error.Code, Msg: r.Error.Message}
+}
+
+// refusal converts a file error to a wire.Refusal whose message names the path `at`.
+func refusal(err error, at string) *wire.Refusal {
+	if errors.Is(err, errNotRegular) {
+		return wire.Refuse(wire.CodeNotAFile, "%s: %s", at, errNotRegular)
+	}
+	return wire.RefuseFile(err, at)
+}
+
+func problem(path string, err error) Problem {
+	e := refusal(err, path)
+	return Problem{Path: wire.Bytes(path), Code: e.Code, Message: e.Msg}
+}

@@ -1,0 +1,206 @@
+package filecopy
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"os"
+)
+
+// A command that resumes the copy of an earlier command trusts no file at the destination: the source may have changed since,
+// and a power cut may have damaged the copy. While it walks the tree, the sender asks for the hash of each file. The receiver
+// answers in the same order. When a file's turn comes, the sender skips it if its own hash is the same.
+//
+// The receiver hashes a file only if its size and time are those in the query. A sender thus learns nothing about other files.
+
+// maxQueries is how many queries can be unanswered. It covers the sender's queue, and one item at each of its ends.
+const maxQueries = (aheadMost + 2) * handful
+
+// queryFrame is the payload of Query.
+type queryFrame struct {
+	dir         uint32
+	mtime, size int64
+	name        string
+}
+
+func (q queryFrame) payload(b []byte) []byte {
+	return append(u64(u64(u32(b, q.dir), uint64(q.mtime)), uint64(q.size)), q.name...)
+}
+
+func parseQuery(f *fields) (queryFrame, error) {
+	q := queryFrame{dir: f.u32(), mtime: f.i64(), size: f.count(), name: string(f.rest())}
+	return q, errors.Join(f.end(), checkName(q.dir, q.name))
+}
+
+// outQuery is a query that was sent.
+type outQuery struct {
+	queryFrame
+	hash chan []byte
+}
+
+// query asks for the hash of a file. It returns nil unless the copy is resumed. Only the walk calls it.
+func (s *Sender) query(f queryFrame) *outQuery {
+	if !s.o.Resume {
+		return nil
+	}
+	q := &outQuery{f, make(chan []byte, 1)}
+	select {
+	case s.queries <- q:
+	case <-s.ctx.Done():
+	}
+	if err := s.main.put(func(b []byte) []byte { return appendRaw(b, Query, f.payload(nil)) }); err != nil {
+		s.end(err)
+	}
+	return q
+}
+
+// takeHash handles a Hash frame.
+func (s *Sender) takeHash(p []byte) error {
+	if len(s.queries) == 0 || (len(p) != 0 && len(p) != hashLen) {
+		return malformed("the receiver sent a hash that is invalid, or was not requested")
+	}
+	q := <-s.queries
+	q.hash <- bytes.Clone(p)
+	return nil
+}
+
+// awaitHash returns the answer to a query, which can be nil. The answer is empty if the receiver lacks the file.
+func (s *Sender) awaitHash(q *outQuery) []byte {
+	if q == nil {
+		return nil
+	}
+	select {
+	case hash := <-q.hash:
+		return hash
+	case <-s.ctx.Done():
+		return nil
+	}
+}
+
+// hasHash reports whether a large file has this hash, and has not changed since it was announced.
+func (o *outFile) hasHash(ctx context.Context, hash []byte) bool {
+	if len(hash) == 0 || o.generated != nil || !bytes.Equal(hashFile(ctx, o.file, o.size), hash) {
+		return false
+	}
+	now, err := statFile(o.file)
+	return err == nil && versionOf(now) == o.was
+}
+
+// hashFile returns nil if it cannot read `size` bytes.
+func hashFile(ctx context.Context, file *os.File, size int64) []byte {
+	buf := smallBuffers.Get().(*[]byte)
+	defer smallBuffers.Put(buf)
+	hash := sha256.New()
+	for at := int64(0); at < size; at += MaxSmall {
+		piece := (*buf)[:min(MaxSmall, size-at)]
+		if _, err := file.ReadAt(piece, at); err != nil || ctx.Err() != nil {
+			return nil
+		}
+		hash.Write(piece)
+	}
+	return hash.Sum(nil)
+}
+
+// inQuery is a query that waits for its answer. It keeps its directory open.
+type inQuery struct {
+	queryFrame
+	parent *inDir
+}
+
+// locate reads the fields of a query, and finds its directory.
+func (r *Receiver) locate(f *fields) (q inQuery, err error) {
+	if q.queryFrame, err = parseQuery(f); err != nil {
+		return q, err
+	}
+	if q.dir == 0 {
+		q.name = r.dst.name
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	q.parent = r.dirs[q.dir]
+	if !r.o.Resume || q.parent == nil || q.parent.up {
+		return q, malformed("unexpected query in directory %d", q.dir)
+	}
+	return q, nil
+}
+
+// query handles a Query frame. A goroutine answers it, so that a very large file does not stall the connection.
+func (r *Receiver) query(p []byte) error {
+	q, err := r.locate(&fields{p: p})
+	if err != nil {
+		return err
+	}
+	if r.queries == nil {
+		r.queries = make(chan inQuery, maxQueries)
+		r.wg.Go(func() {
+			for q := range r.queries {
+				if err := r.answer(q); err != nil {
+					r.lost(err)
+				}
+			}
+		})
+	}
+	r.mu.Lock()
+	q.parent.left++
+	r.pending++
+	r.mu.Unlock()
+	r.queries <- q
+	return nil
+}
+
+func (r *Receiver) answer(q inQuery) error {
+	hash := q.hashExisting(r.ctx)
+	err := r.main.put(func(b []byte) []byte { return appendRaw(b, Hash, hash) })
+	r.mu.Lock()
+	r.pending--
+	ready := r.leaves(q.parent)
+	r.mu.Unlock()
+	if ready {
+		return errors.Join(err, r.closeDir(q.parent))
+	}
+	return err
+}
+
+func (q inQuery) hashExisting(ctx context.Context) []byte {
+	if q.parent.fd == nil {
+		return nil
+	}
+	old, _ := replaceable(q.parent.fd, q.name) // writing the file reports the error
+	if old == nil || old.Size != q.size || mtimeOf(old) != q.mtime {
+		return nil
+	}
+	file, _, err := openRegularAt(q.parent.fd, q.name)
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+	return hashFile(ctx, file, q.size)
+}
+
+// same handles a Same frame.
+func (r *Receiver) same(p []byte) error {
+	f := fields{p: p}
+	wasAnnounced := f.u8() == 1
+	q, err := r.locate(&f)
+	if err != nil || q.parent.fd == nil {
+		return err
+	}
+	if !wasAnnounced {
+		if err := r.names.admit(q.parent, q.name); err != nil {
+			return r.fail(pathOf(q.parent, q.name), err)
+		}
+	}
+	r.countKept(q.size)
+	return r.ack()
+}
+
+// countKept adds a file that an earlier attempt has finished to the result.
+func (r *Receiver) countKept(size int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.result.Files++
+	r.result.Bytes += size
+	r.result.Kept += size
+	r.bytes += size
+}

@@ -1,0 +1,275 @@
+package filecopy
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"hash/maphash"
+	"io"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// outFile is a large file that was announced to the receiver.
+type outFile struct {
+	largeFrame
+	dir  *outDir // the parent directory; nil when copying a single file
+	path string
+	name string
+	file *os.File
+	was  version // the file's version before it was read
+
+	generated *bytes.Reader // the content of a generated file; nil for other files
+	sent      blockDigest   // of the blocks that were read
+
+	query   *outQuery     // nil unless the copy is resumed
+	verdict chan byte     // the receiver's answer
+	haveAll chan struct{} // signals that all requested hashes have arrived
+
+	// Sender.mu protects the fields below.
+	answered bool   // the receiver has answered
+	there    int64  // number of blocks that the receiver has from an earlier attempt
+	wanted   int64  // end (exclusive) of the block range requested by the last Ask frame
+	haveFrom int64  // index of the first block whose hash is in `have`
+	have     []byte // hashes of the receiver's blocks, one after the other
+}
+
+func (o *outFile) release() {
+	if o.dir != nil {
+		o.file.Close()
+		o.dir.release()
+	}
+}
+
+// send waits for the receiver's answer and sends the content.
+func (o *outFile) send(s *Sender) error {
+	defer func() {
+		s.mu.Lock()
+		delete(s.open, o.id)
+		s.mu.Unlock()
+		<-s.large
+	}()
+	var verdict byte
+	s.main.flush()
+	select {
+	case verdict = <-o.verdict:
+	case <-s.ctx.Done():
+		return context.Cause(s.ctx)
+	}
+	existing := s.awaitHash(o.query)
+	if verdict != Send {
+		return nil
+	}
+	if o.hasHash(s.ctx, existing) {
+		return s.main.put(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
+	}
+	err := s.content(o)
+	if err == nil {
+		err = s.verify(o)
+	}
+	if err == nil {
+		return s.main.put(func(b []byte) []byte { return appendID(b, End, o.id) })
+	}
+	if s.ctx.Err() != nil {
+		return context.Cause(s.ctx)
+	}
+	if err := s.main.put(func(b []byte) []byte { return appendID(b, Drop, o.id) }); err != nil {
+		return err
+	}
+	return s.skip(o.path, err)
+}
+
+// content sends the blocks of a file over all lanes.
+func (s *Sender) content(o *outFile) error {
+	ctx, cancel := context.WithCancelCause(s.ctx)
+	defer cancel(nil)
+	jobs := make(chan job)
+	var workers sync.WaitGroup
+	n := 0
+	grow := func() {
+		s.mu.Lock()
+		want := 2 + 2*(len(s.lanes)-1)
+		s.mu.Unlock()
+		for ; n < want; n++ {
+			workers.Go(func() {
+				buf := make([]byte, BlockSize)
+				for j := range jobs {
+					if ctx.Err() != nil {
+						continue
+					}
+					if err := s.work(o, j, buf); err != nil {
+						cancel(err)
+					}
+				}
+			})
+		}
+	}
+	err := s.spans(o, func(hole bool, first, count int64) error {
+		if hole {
+			return s.main.put(func(b []byte) []byte { return appendRange(b, Hole, o.id, first, count) })
+		}
+		for i := first; i < first+count; i++ {
+			j := job{index: i}
+			if i < o.there {
+				if err := s.fetch(ctx, o, i); err != nil {
+					return err
+				}
+				copy(j.have[:], o.have[(i-o.haveFrom)*hashLen:])
+				j.compare = true
+			}
+			grow()
+			select {
+			case jobs <- j:
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
+		}
+		return nil
+	})
+	close(jobs)
+	workers.Wait()
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return err
+}
+
+// job is a block to send. If `compare` is true, the receiver already has content for this block, and `have`
+// is the hash of that content.
+type job struct {
+	index   int64
+	compare bool
+	have    [hashLen]byte
+}
+
+// work reads a block and sends it. If the receiver already has the same content, work sends only a
+// Keep frame.
+func (s *Sender) work(o *outFile, j job, buf []byte) error {
+	data, err := o.read(j.index, buf)
+	if err != nil {
+		return err
+	}
+	sum := s.o.Sum.of(data)
+	o.sent.add(j.index, sum)
+	if j.compare && sha256.Sum256(data) == j.have {
+		return s.main.put(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
+	}
+	err = s.least().put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
+	if err != nil { // the connection failed, so the copy ends
+		s.end(err)
+	}
+	return err
+}
+
+// read reads one block into buf.
+func (o *outFile) read(index int64, buf []byte) ([]byte, error) {
+	var from io.ReaderAt = o.file
+	if o.generated != nil {
+		from = o.generated
+	}
+	data := buf[:o.length(index)]
+	n, err := from.ReadAt(data, index*BlockSize)
+	switch {
+	case n == len(data):
+		return data, nil
+	case err == io.EOF || err == nil:
+		return nil, wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
+	}
+	return nil, err
+}
+
+// describe fills in the frame that announces the file.
+func (o *outFile) describe(st *unix.Stat_t) error {
+	o.was = versionOf(st)
+	o.sent.seed = maphash.MakeSeed()
+	o.largeFrame = largeFrame{mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: o.name}
+	if o.dir != nil {
+		o.largeFrame.dir = o.dir.id
+	}
+	if !mayBeGenerated(st) {
+		return nil
+	}
+	content, err := readGenerated(o.file, o.path)
+	if err != nil || st.Size > 0 && int64(len(content)) == st.Size { // the size is true, and the file may be one hole
+		return err
+	}
+	o.generated = bytes.NewReader(content)
+	o.size = int64(len(content))
+	o.sparse = false
+	return nil
+}
+
+// least returns the lane with the fewest bytes waiting to be sent.
+func (s *Sender) least() *lane {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	best, least := s.lanes[0], s.lanes[0].waiting()
+	for _, l := range s.lanes[1:] {
+		if n := l.waiting(); n < least {
+			best, least = l, n
+		}
+	}
+	return best
+}
+
+// fetch requests the hashes of the receiver's blocks, starting at `index`, unless the sender already has
+// that block's hash.
+func (s *Sender) fetch(ctx context.Context, o *outFile, index int64) error {
+	s.mu.Lock()
+	if index < o.haveFrom+int64(len(o.have)/hashLen) && index >= o.haveFrom && o.wanted > index {
+		s.mu.Unlock()
+		return nil
+	}
+	o.haveFrom, o.have, o.wanted = index, o.have[:0], min(index+haveAtOnce, o.there)
+	s.mu.Unlock()
+	if err := s.main.put(func(b []byte) []byte { return appendRange(b, Ask, o.id, index, 0) }); err != nil {
+		return err
+	}
+	select {
+	case <-o.haveAll:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// spans splits a file into runs of holes and runs of data blocks, and calls each() for every run in order.
+func (s *Sender) spans(o *outFile, each func(hole bool, first, count int64) error) error {
+	count := blocks(o.size)
+	if !o.sparse {
+		return each(false, 0, count)
+	}
+	for at := int64(0); at < count; {
+		data, err := unix.Seek(int(o.file.Fd()), at*BlockSize, seekData)
+		switch {
+		case errors.Is(err, unix.ENXIO):
+			data = count * BlockSize
+		case err != nil: // the file system does not report holes
+			return each(false, at, count-at)
+		}
+		if first := min(data/BlockSize, count); first > at {
+			if err := each(true, at, first-at); err != nil {
+				return err
+			}
+			at = first
+		}
+		if at == count {
+			return nil
+		}
+		hole, err := unix.Seek(int(o.file.Fd()), max(data, at*BlockSize), seekHole)
+		if err != nil {
+			return each(false, at, count-at)
+		}
+		next := min(max(blocks(hole), at+1), count)
+		if err := each(false, at, next-at); err != nil {
+			return err
+		}
+		at = next
+	}
+	return nil
+}

@@ -1,0 +1,72 @@
+package filecopy
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// smallFile is a file that fits into one frame.
+type smallFile struct {
+	name  string
+	st    *unix.Stat_t // the stat result from the directory walk
+	query *outQuery
+}
+
+// smallFiles is a group of small files in one directory.
+type smallFiles struct {
+	*outDir
+	files []smallFile
+}
+
+// handOn queues the small files that were found in a directory.
+func (s *Sender) handOn(d *outDir) error {
+	if len(d.found) == 0 {
+		return nil
+	}
+	files := d.found
+	d.found = nil
+	for i, f := range files {
+		files[i].query = s.query(queryFrame{dir: d.id, mtime: mtimeOf(f.st), size: f.st.Size, name: f.name})
+	}
+	return s.put(&smallFiles{outDir: d.use(), files: files})
+}
+
+func (f *smallFiles) send(s *Sender) error {
+	buf := smallBuffers.Get().(*[]byte)
+	defer smallBuffers.Put(buf)
+	for _, file := range f.files {
+		if s.ctx.Err() != nil {
+			return context.Cause(s.ctx)
+		}
+		if err := s.small(f.outDir, file, *buf); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// small reads and sends one small file.
+func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
+	existing := s.awaitHash(f.query)
+	content, st, err := readSmallAt(d.fd, f.name, f.st, buf)
+	switch {
+	case errors.Is(err, unix.ENOENT):
+		return nil
+	case errors.Is(err, errChanged):
+		at := d.path + "/" + f.name
+		return s.skip(at, wire.Refuse(wire.CodeChanged, "%s changed while it was read", at))
+	case err != nil:
+		return s.skip(d.path+"/"+f.name, err)
+	case len(existing) > 0 && SHA256.of(content) == [hashLen]byte(existing):
+		return s.main.gather(func(b []byte) []byte { return appendRaw(b, Same, f.query.payload([]byte{0})) })
+	}
+	return s.main.gather(smallFrame{dir: d.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), sum: s.o.Sum.of(content), name: f.name, content: content}.append)
+}
+
+// smallBuffers holds buffers for readSmallAt. Each is one byte longer than the largest small file.
+var smallBuffers = sync.Pool{New: func() any { b := make([]byte, MaxSmall+1); return &b }}

@@ -1,0 +1,120 @@
+package filecopy
+
+import (
+	"io/fs"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Files opens the top-level path of a source or destination, following symbolic links. Use Local for
+// unrestricted access, or an *os.Root to confine paths to one directory. Entries below the top level do not go
+// through Files: they are opened relative to their parent directory, without following links.
+type Files interface {
+	Lstat(name string) (fs.FileInfo, error)
+	Stat(name string) (fs.FileInfo, error)
+	OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error)
+	Readlink(name string) (string, error)
+}
+
+// Local opens any path that the process can access.
+type Local struct{}
+
+// Lstat calls os.Lstat.
+func (Local) Lstat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
+
+// Stat calls os.Stat.
+func (Local) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
+
+// OpenFile calls os.OpenFile.
+func (Local) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
+	return os.OpenFile(name, flag, perm)
+}
+
+// Readlink calls os.Readlink.
+func (Local) Readlink(name string) (string, error) { return os.Readlink(name) }
+
+// Source is what a copy reads: an open file or directory, or a symbolic link.
+type Source struct {
+	path string
+	file *os.File // nil for a symbolic link
+	st   *unix.Stat_t
+	link string // the target of a symbolic link
+}
+
+// Size returns the size of a regular file in bytes, and -1 for anything else.
+func (s *Source) Size() int64 {
+	if s.file == nil || kindOf(s.st) == unix.S_IFDIR {
+		return -1
+	}
+	return s.st.Size
+}
+
+// Close closes the file or directory.
+func (s *Source) Close() error {
+	if s.file == nil {
+		return nil
+	}
+	return s.file.Close()
+}
+
+// OpenSource opens the source of a copy. If `recursive` is false, the source must be a regular file or a
+// symbolic link to one. Otherwise the source can also be a directory, and a symbolic link is copied as a link
+// unless a slash follows its name.
+func OpenSource(t Files, at string, recursive bool) (*Source, error) {
+	look := t.Stat
+	if recursive {
+		look = t.Lstat
+	}
+	st, err := look(at)
+	if err != nil {
+		return nil, refusal(err, at)
+	}
+	s := &Source{path: at}
+	switch m := st.Mode(); {
+	case m.IsDir() && !recursive:
+		e := wire.Refuse(wire.CodeNotAFile, "%s is a directory", at)
+		e.Hint = "use -r to copy a directory and everything in it"
+		return nil, e
+	case m.IsDir():
+		s.file, err = t.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
+	case m&fs.ModeSymlink != 0:
+		s.link, err = t.Readlink(at)
+		s.st = &unix.Stat_t{Mode: unix.S_IFLNK, Mtim: unix.NsecToTimespec(st.ModTime().UnixNano())}
+		if err != nil {
+			return nil, refusal(err, at)
+		}
+		return s, nil
+	case m.IsRegular():
+		s.file, err = t.OpenFile(at, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+	default:
+		return nil, wire.Refuse(wire.CodeNotAFile, "%s is a %s, not a file", at, modeName(m))
+	}
+	if err != nil {
+		return nil, refusal(err, at)
+	}
+	s.st, err = statFile(s.file)
+	if err == nil && (kindOf(s.st) == unix.S_IFDIR) != st.IsDir() {
+		err = errNotRegular
+	}
+	if err == nil && kindOf(s.st) != unix.S_IFDIR && kindOf(s.st) != unix.S_IFREG {
+		err = errNotRegular
+	}
+	if err != nil {
+		s.file.Close()
+		return nil, refusal(err, at)
+	}
+	return s, nil
+}
+
+func modeName(m fs.FileMode) string {
+	switch {
+	case m&fs.ModeNamedPipe != 0:
+		return typeName(unix.S_IFIFO)
+	case m&fs.ModeSocket != 0:
+		return typeName(unix.S_IFSOCK)
+	}
+	return typeName(0)
+}

@@ -1,0 +1,35 @@
+package filecopy
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// Sum selects the checksum that the sender adds to content. The receiver verifies it before
+// it writes anything.
+//
+// The checksum protects against accidents only: a bug or a memory fault, or a piece that is missing, repeated
+// or misplaced. It does not protect against attackers. The connection authenticates every byte, and a malicious
+// sender could send a matching checksum anyway. A 64-bit checksum is enough, since it misses only one
+// accidental error in 2^64. XXH64 is 10 times as fast as SHA-256 on processors with SHA instructions, and 40
+// times as fast on others.
+//
+// Blocks that an earlier attempt left on disk are always compared by SHA-256, because no
+// later check would notice if two different blocks were taken as equal.
+type Sum bool
+
+const (
+	SHA256 Sum = false // every agent supports it
+	XXH64  Sum = true
+)
+
+// of returns the checksum of content, padded with zeros to hashLen.
+func (s Sum) of(content []byte) (h [hashLen]byte) {
+	if s == XXH64 {
+		binary.BigEndian.PutUint64(h[:], xxhash.Sum64(content))
+		return h
+	}
+	return sha256.Sum256(content)
+}

@@ -1,0 +1,90 @@
+package releasestate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// These labels say when a machine may change. Only the command line applies them, from the labels that a team has signed.
+const (
+	// WindowLabel has a wire.DailyWindow, for releases and reboots.
+	WindowLabel = "fleet.window"
+	// FreezeLabel has the names of releases with dots between them, or "all".
+	FreezeLabel = "fleet.freeze"
+)
+
+// FreezeAll is the value of FreezeLabel for all releases.
+const FreezeAll = "all"
+
+// Window returns the window in WindowLabel. It is zero without that label.
+func Window(labels map[string]string) (wire.DailyWindow, error) {
+	value, has := labels[WindowLabel]
+	if !has {
+		return "", nil
+	}
+	window, err := wire.ParseDailyWindow(value)
+	if err != nil {
+		return "", fmt.Errorf("label %s: the value must be a window such as 0200-0400, sun or mon-fri.2230-0100, not %.64q", WindowLabel, value)
+	}
+	return window, nil
+}
+
+// OverridesWindow reports whether the labels have WindowLabel, and an order has another window or none.
+func OverridesWindow(labels map[string]string, window wire.DailyWindow) bool {
+	own, err := Window(labels)
+	return err != nil || (!own.IsZero() && own != window)
+}
+
+// FrozenReleases returns the names in FreezeLabel.
+func FrozenReleases(labels map[string]string) []string {
+	if value, has := labels[FreezeLabel]; has {
+		return strings.Split(value, ".")
+	}
+	return nil
+}
+
+// Freezes reports whether FreezeLabel covers a release.
+func Freezes(labels map[string]string, release string) bool {
+	names := FrozenReleases(labels)
+	return slices.Contains(names, release) || slices.Contains(names, FreezeAll)
+}
+
+// CheckLabels validates the values of FreezeLabel and WindowLabel.
+func CheckLabels(labels map[string]string) error {
+	for _, name := range FrozenReleases(labels) {
+		if wire.CheckReleaseName(name) != nil {
+			return fmt.Errorf("label %s: the value must be the name of a release, or all, not %.64q", FreezeLabel, labels[FreezeLabel])
+		}
+	}
+	_, err := Window(labels)
+	return err
+}
+
+// FrozenAtPrefix and the name of a release form the key of a label. It has the version for a frozen machine that has none yet.
+const FrozenAtPrefix = "fleet.frozen."
+
+// VersionLabel returns the value that stands for a version in such a label.
+func VersionLabel(version string) string {
+	const longest = 63
+	if strings.Count(version, ".") >= 3 { // the plane refuses a label that looks like an IP address
+		version = strings.ReplaceAll(version, ".", "_")
+	}
+	return strings.ReplaceAll(version[:min(len(version), longest)], "+", "_")
+}
+
+// NoteFrozenVersions changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
+func NoteFrozenVersions(labels map[string]string, old []wire.MachineRelease) {
+	for _, has := range old {
+		if has.Check() == nil {
+			labels[FrozenAtPrefix+has.Name] = VersionLabel(has.Version)
+		}
+	}
+	maps.DeleteFunc(labels, func(key, _ string) bool {
+		release, found := strings.CutPrefix(key, FrozenAtPrefix)
+		return found && !Freezes(labels, release)
+	})
+}

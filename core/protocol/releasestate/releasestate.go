@@ -1,0 +1,117 @@
+// Package releasestate says where a machine stands in a release. fleet release ls and the plane's page share it, so that they
+// count alike. It must not know how a version is proved, or which machines a release selects.
+package releasestate
+
+import (
+	"cmp"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// States of a machine.
+const (
+	Current   = "current"
+	Behind    = "behind"
+	Ahead     = "ahead"     // it has a later version than any that selects it
+	Failed    = "failed"    // its order has failed, or it has a version that is not good
+	Unhealthy = "unhealthy" // it is current, and the version's --verify fails or has stopped
+	Frozen    = "frozen"    // a label keeps it at its version
+)
+
+// Release has the versions that select one machine.
+type Release struct {
+	Latest wire.ReleaseMark
+	Good   *wire.ReleaseMark // the last good version, or nil
+	Trying bool              // Latest is not good yet, and has not failed
+}
+
+// Machine is the standing of one machine.
+type Machine struct {
+	State string
+	Order *wire.OrderRecord // the one that is on its way or has failed, or nil
+	Lacks bool              // it needs the last good version
+	Renew bool              // its order for the version that is being tried has expired or is outdated
+}
+
+// Of judges a machine by the version that it has, and by its wire.ReleaseMachine.Orders.
+func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine {
+	target := *cmp.Or(r.Good, &r.Latest)
+	forTarget, forLatest := OrderFor(orders, target), OrderFor(orders, r.Latest)
+	m := Machine{State: Behind, Renew: r.Trying && has.Number < r.Latest.Number && (HasExpired(forLatest) || IsOutdated(forLatest))}
+	switch {
+	case has.Number == r.Latest.Number && r.Trying:
+		m.State = Current
+	case has.Number > r.Latest.Number:
+		m.State = Ahead
+	case forLatest != nil && forLatest.Code == wire.OrderReleaseOlder: // it has left the release with a later version
+		m.State = Ahead
+		m.Order = forLatest
+	case IsOpen(forLatest):
+		m.Order = forLatest
+	case has.Number > target.Number, has.Number == target.Number && r.Good == nil: // its version is not good
+		m.State = Failed
+	case has.Number == target.Number && leftChanged(forLatest):
+		m.State = Failed
+		m.Order = forLatest
+	case has.Number == target.Number:
+		m.State = Current
+	case IsOpen(forTarget):
+		m.Order = forTarget
+	case HasFailed(forTarget):
+		m.State = Failed
+		m.Order = forTarget
+		m.Lacks = r.Good != nil
+	default:
+		m.Lacks = r.Good != nil
+	}
+	if m.State == Current && (has.Unhealthy || has.CheckStopped) {
+		m.State = Unhealthy
+	}
+	return m
+}
+
+// WhileFrozen returns the state of a machine that a label keeps at its version. Failures and orders still show.
+func (m Machine) WhileFrozen(has wire.MachineRelease) string {
+	switch {
+	case m.State == Failed, IsOpen(m.Order):
+		return m.State
+	case has.Unhealthy, has.CheckStopped:
+		return Unhealthy
+	}
+	return Frozen
+}
+
+// OrderFor returns the order for a version, or nil.
+func OrderFor(orders []wire.OrderRecord, version wire.ReleaseMark) *wire.OrderRecord {
+	for i, o := range orders {
+		if o.Release != nil && o.Release.Name == version.Name && o.Release.Number == version.Number {
+			return &orders[i]
+		}
+	}
+	return nil
+}
+
+// IsOpen reports whether the order has not ended. o may be nil.
+func IsOpen(o *wire.OrderRecord) bool { return o != nil && !wire.OrderEnded(o.State) }
+
+// HasFailed reports whether only a person should decide to repeat an order. One that the plane has cancelled after other
+// failures counts too, or each sync would try the version on one more machine. o may be nil.
+func HasFailed(o *wire.OrderRecord) bool {
+	return o != nil && (o.Failed() && !HasExpired(o) || o.Code == wire.OrderBatchFailed || o.MayHaveRun())
+}
+
+// HasExpired reports whether the plane or the machine has found the order or its entry too old. o may be nil.
+func HasExpired(o *wire.OrderRecord) bool {
+	return o != nil && (o.State == wire.OrderExpired || o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderEntryOlder))
+}
+
+// IsOutdated reports whether fleet has cancelled the order because it no longer applied. o may be nil.
+func IsOutdated(o *wire.OrderRecord) bool { return o != nil && o.Code == wire.OrderOutdated }
+
+// leftChanged reports whether a failed order has begun, and has not been undone.
+func leftChanged(o *wire.OrderRecord) bool {
+	return o != nil && o.Failed() && o.StartedAt != nil && o.Code != wire.OrderUndone
+}
+
+// FailsCheck reports whether the check of a machine's version runs and fails.
+func FailsCheck(has wire.MachineRelease) bool { return has.Unhealthy && !has.CheckStopped }

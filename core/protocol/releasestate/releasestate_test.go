@@ -1,0 +1,52 @@
+package releasestate
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestMachineIsJudgedByVersionAndOrder(t *testing.T) {
+	version := func(number int64) *wire.ReleaseMark {
+		return &wire.ReleaseMark{Name: "till", Version: "v", Number: number}
+	}
+	has := func(number int64) wire.MachineRelease { return wire.MachineRelease{ReleaseMark: *version(number)} }
+	sick := func(number int64) wire.MachineRelease {
+		return wire.MachineRelease{ReleaseMark: *version(number), Unhealthy: true}
+	}
+	order := func(number int64, state, code string) []wire.OrderRecord {
+		return []wire.OrderRecord{{Release: version(number), State: state, Code: code}}
+	}
+	failed := func(number int64, code string) []wire.OrderRecord {
+		return []wire.OrderRecord{{Release: version(number), State: wire.OrderDone, Code: code, Exit: new(1), StartedAt: new(wire.Time)}}
+	}
+	settled := Release{Latest: *version(2), Good: version(2)}
+	trying := Release{Latest: *version(3), Good: version(2), Trying: true}
+	bad := Release{Latest: *version(3), Good: version(2)}
+	for name, c := range map[string]struct {
+		release Release
+		has     wire.MachineRelease
+		orders  []wire.OrderRecord
+		want    Machine
+	}{
+		"good version":              {settled, has(2), nil, Machine{State: Current}},
+		"failing check":             {settled, sick(2), nil, Machine{State: Unhealthy}},
+		"old version fails a check": {settled, sick(1), nil, Machine{State: Behind, Lacks: true}},
+		"order on its way":          {settled, has(1), order(2, wire.OrderWaiting, ""), Machine{State: Behind}},
+		"order has expired":         {settled, has(1), order(2, wire.OrderRefused, wire.OrderExpiredCode), Machine{State: Behind, Lacks: true}},
+		"order has failed":          {settled, has(1), failed(2, wire.OrderUndone), Machine{State: Failed, Lacks: true}},
+		"canary":                    {trying, has(3), nil, Machine{State: Current}},
+		"waits for the canary":      {trying, has(2), order(3, wire.OrderWaiting, ""), Machine{State: Behind}},
+		"has missed the trial":      {trying, has(2), order(3, wire.OrderExpired, ""), Machine{State: Current, Renew: true}},
+		"bad version":               {bad, has(3), nil, Machine{State: Failed}},
+		"bad version was undone":    {bad, has(2), failed(3, wire.OrderUndone), Machine{State: Current}},
+		"bad version was left":      {bad, has(2), failed(3, ""), Machine{State: Failed}},
+		"only version is bad":       {Release{Latest: *version(1)}, has(1), nil, Machine{State: Failed}},
+	} {
+		got := c.release.Of(c.has, c.orders)
+		got.Order = nil
+		if got != c.want {
+			t.Errorf("%s: want %+v, got %+v", name, c.want, got)
+		}
+	}
+}

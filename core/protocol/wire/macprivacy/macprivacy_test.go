@@ -1,0 +1,41 @@
+package macprivacy
+
+import (
+	"errors"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestNoRouteOnMacNamesLocalNetwork(t *testing.T) {
+	noRoute := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
+	fromPlugin := errors.New(noRoute.Error())
+	for _, err := range []error{noRoute, fromPlugin} {
+		if hint := NetworkHint("darwin", err); !strings.Contains(hint, "Local Network") {
+			t.Errorf("%T: got the hint %q", err, hint)
+		}
+	}
+	if hint := NetworkHint("linux", noRoute) + NetworkHint("darwin", syscall.ECONNREFUSED); hint != "" {
+		t.Errorf("another system or error got the hint %q", hint)
+	}
+}
+
+func TestProtectedFolderOnMacNamesFullDiskAccess(t *testing.T) {
+	for _, c := range []struct {
+		goos string
+		err  error
+		path string
+		want bool
+	}{
+		{"darwin", syscall.EPERM, "/Users/dana/Documents/a.txt", true},
+		{"darwin", syscall.EPERM, "desktop", true},
+		{"darwin", syscall.EACCES, "/Users/dana/Documents", false},
+		{"darwin", syscall.EPERM, "/usr/bin/Documents.txt", false},
+		{"linux", syscall.EPERM, "/home/dana/Documents", false},
+	} {
+		if hint := FileHint(c.goos, c.err, c.path); strings.Contains(hint, "Full Disk Access") != c.want {
+			t.Errorf("%+v: got the hint %q", c, hint)
+		}
+	}
+}

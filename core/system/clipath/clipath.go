@@ -1,0 +1,98 @@
+// Package clipath computes where fleet's helper programs and sockets are on a person's computer.
+//
+// The launcher links this package and starts with every command, so the package must not import fmt, net or
+// crypto. It creates no files.
+package clipath
+
+import (
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"syscall"
+)
+
+// SystemRoot is the prefix of the system-wide paths at which fleet looks for programs, plugins and settings. It is
+// empty except in tests, which must not find what is installed on the computer (see contrib/test/programs).
+var SystemRoot string
+
+// ProgramDirs returns the directories to search for fleet's helper programs and artifacts, in order. The search
+// starts beside exe, the running executable. If exe is in PREFIX/bin, PREFIX/lib/fleet comes next.
+func ProgramDirs(exe string) []string {
+	own := path.Dir(resolved(exe))
+	places := []string{own}
+	if path.Base(own) == "bin" {
+		places = append(places, path.Join(own, "../lib/fleet"))
+	}
+	for _, dir := range []string{SystemRoot + "/usr/lib/fleet", SystemRoot + "/usr/libexec/fleet"} {
+		if !slices.Contains(places, dir) {
+			places = append(places, dir)
+		}
+	}
+	return places
+}
+
+// FindProgram looks for one of fleet's helper programs in ProgramDirs. If the program is missing, "searched" lists the
+// directories for use in an error message.
+func FindProgram(exe, name string) (program string, found bool, searched string) {
+	for i, dir := range ProgramDirs(exe) {
+		if program = path.Join(dir, name); BuildOf(program) != 0 {
+			return program, true, ""
+		}
+		if i > 0 {
+			searched += ", "
+		}
+		searched += dir
+	}
+	return "", false, searched
+}
+
+// BuildOf returns a number that identifies the build of a program: the time at which its file was
+// last modified, in Unix nanoseconds. BuildOf returns 0 if the program does not exist.
+func BuildOf(program string) int64 {
+	st, err := os.Stat(program)
+	if err != nil || !st.Mode().IsRegular() || st.Mode().Perm()&0o111 == 0 {
+		return 0
+	}
+	return st.ModTime().UnixNano()
+}
+
+// MuxSocket returns the shared fleet-host's socket path. dir is the person's directory for sockets, and
+// program is the path of fleet-host. The name contains a digest of the settings that fleet-host depends
+// on, so commands with different settings use a different fleet-host.
+func MuxSocket(getenv func(string) string, dir, program string) string {
+	sum := uint64(14695981039346656037) // FNV-1a
+	add := func(s string) {
+		for i := range len(s) {
+			sum = (sum ^ uint64(s[i])) * 1099511628211
+		}
+		sum *= 1099511628211 // hashes a zero byte, which separates the values
+	}
+	for _, k := range []string{"HOME", "XDG_STATE_HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME", "FLEET_PLUGIN_DIR"} {
+		add(getenv(k))
+	}
+	add(program)
+	return path.Join(dir, "mux-"+strconv.FormatUint(sum, 16)+".sock")
+}
+
+// SocketDir returns the directory for the person's sockets. In order of preference, that is $XDG_RUNTIME_DIR/fleet,
+// /run/user/UID/fleet or /tmp/fleet-UID. Package localstate creates and checks the directory.
+func SocketDir(getenv func(string) string, uid int) string {
+	id := strconv.Itoa(uid)
+	for _, base := range []string{getenv("XDG_RUNTIME_DIR"), "/run/user/" + id} {
+		if path.IsAbs(base) && IsPrivate(base, uid) {
+			return path.Join(base, "fleet")
+		}
+	}
+	return "/tmp/fleet-" + id
+}
+
+// IsPrivate reports whether dir is a directory that belongs to uid and that nobody else can enter.
+func IsPrivate(dir string, uid int) bool {
+	st, err := os.Lstat(dir)
+	if err != nil || !st.IsDir() || st.Mode().Perm()&0o077 != 0 {
+		return false
+	}
+	sys, ok := st.Sys().(*syscall.Stat_t)
+	return ok && int(sys.Uid) == uid
+}

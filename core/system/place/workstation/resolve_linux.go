@@ -1,4 +1,0 @@
-package workstation
-
-// resolved returns the path unchanged: on linux, os.Executable returns no symbolic links.
-func resolved(exe string) string { return exe }

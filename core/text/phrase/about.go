@@ -1,0 +1,55 @@
+package phrase
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// About returns a document with the fields of wire.MachineRef after its own. It is for types that also travel between
+// programs or are stored, and so cannot have these fields. A machine or an order keeps its own ID and name, which are
+// more recent than those of a link.
+func About(id, name string, doc any) any {
+	switch d := doc.(type) {
+	case nil:
+		return nil
+	case wire.OrderRecord, *wire.OrderRecord:
+		return doc
+	case wire.Machine:
+		id, name = d.ID, d.Name
+	case *wire.Install:
+		if d != nil && d.Machine != nil {
+			id, name = d.Machine.ID, d.Machine.Name
+		}
+	}
+	return about{wire.RefTo(id, name), doc}
+}
+
+type about struct {
+	ref wire.MachineRef
+	doc any
+}
+
+// MarshalJSON implements json.Marshaler.
+func (a about) MarshalJSON() ([]byte, error) {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(printable.Lines(&text))
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(a.doc); err != nil {
+		return nil, fmt.Errorf("cannot encode the document: %w", err)
+	}
+	return AppendRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
+}
+
+// AppendRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
+func AppendRef(object []byte, ref wire.MachineRef) []byte {
+	open, isObject := bytes.CutSuffix(object, []byte("}"))
+	if !isObject {
+		return object
+	}
+	fields, _ := json.Marshal(ref) // two strings cannot fail
+	return append(append(open, ','), fields[len("{"):]...)
+}

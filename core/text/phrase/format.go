@@ -1,0 +1,58 @@
+package phrase
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/text/printable"
+)
+
+// Clean makes untrusted text safe to print.
+func Clean(s string) string { return printable.Line(s) }
+
+// Age formats a number of seconds as a short age, such as 3m. It returns "-" for nil.
+func Age(s *float64) string {
+	if s == nil {
+		return "-"
+	}
+	return printable.Age(time.Duration(*s * float64(time.Second)))
+}
+
+// MachineName returns the name of a machine, or its ID if it has no name.
+func MachineName(name, id string) string {
+	if name == "" {
+		return Clean(id)
+	}
+	return Clean(name)
+}
+
+// Pairs formats a map as a sorted, comma-separated list of k=v pairs.
+func Pairs(m map[string]string) string {
+	out := make([]string, 0, len(m))
+	for k, v := range m {
+		out = append(out, k+"="+v)
+	}
+	slices.Sort(out)
+	return strings.Join(out, ",")
+}
+
+// Count returns n followed by the singular or the plural, as in "2 machines".
+func Count(n int, singular, plural string) string {
+	if n == 1 {
+		return "1 " + singular
+	}
+	return fmt.Sprintf("%d %s", n, plural)
+}
+
+// DiskSize is like printable.Size, but prints sizes below 1 MiB in B or KiB.
+func DiskSize(n int64) string {
+	switch {
+	case n < 1<<10:
+		return fmt.Sprintf("%dB", n)
+	case n < 1<<20:
+		return fmt.Sprintf("%dKiB", n>>10)
+	}
+	return printable.Size(n)
+}

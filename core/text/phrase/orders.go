@@ -1,0 +1,78 @@
+package phrase
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// OrderName returns MACHINE/ID.
+func OrderName(o wire.OrderRecord) string {
+	return MachineName(o.MachineName, o.Machine) + "/" + o.ID
+}
+
+// OrderState describes an order's state, including what the order is waiting for or why it ended.
+func OrderState(o wire.OrderRecord) string {
+	var why []string
+	switch {
+	case o.MayHaveRun():
+		why = []string{o.Code, "may have run"}
+	case o.Silent && o.Awaits != "":
+		return o.State + ", machine has not returned"
+	case o.Silent:
+		return o.State + ", machine silent"
+	case o.State == wire.OrderWaiting:
+		why = o.WaitsFor
+	case o.Code != "":
+		why = []string{o.Code}
+	case o.Warning != "":
+		why = []string{"warning: " + o.Warning}
+	}
+	if o.Download != nil {
+		why = append([]string{DownloadWords(*o.Download)}, why...)
+	} else if o.Phase != "" && o.State == wire.OrderRunning {
+		why = append([]string{o.Phase}, why...)
+	}
+	if o.Stop != "" && !wire.OrderEnded(o.State) {
+		why = append(why[:len(why):len(why)], StopWords(o.Stop))
+	}
+	if o.Awaits != "" {
+		why = append(why, "awaits "+o.Awaits)
+	}
+	if len(why) == 0 {
+		return o.State
+	}
+	return o.State + " (" + strings.Join(why, ", ") + ")"
+}
+
+// OrderTime says when an order ran, as in "ran 3h ago, at 2027-03-01 02:00:00 CET". The order must have started.
+func OrderTime(o wire.OrderRecord, now time.Time) string {
+	verb := "began"
+	if wire.OrderEnded(o.State) {
+		verb = "ran"
+	}
+	at := o.StartedAt.Time
+	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), printable.Time(at))
+}
+
+// StopWords describes a value of wire.OrderRecord.Stop.
+func StopWords(stop string) string {
+	if stop == wire.StopSent || stop == wire.StopAccepted {
+		return "stop " + stop
+	}
+	return "stop refused: " + stop
+}
+
+// namesShown is how many names Names lists.
+const namesShown = 20
+
+// Names joins names with commas. It only counts the end of a long list.
+func Names(names []string) string {
+	if len(names) <= namesShown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
+}

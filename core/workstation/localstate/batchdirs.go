@@ -1,0 +1,111 @@
+package localstate
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+)
+
+// BatchDir is a private directory in a plane's state. Package batch defines its files.
+type BatchDir struct {
+	plane *Plane
+	name  string
+}
+
+// BatchDirs are the directories in which package batch keeps what this computer has submitted.
+type BatchDirs struct{ Records, Tickets, Uploads BatchDir }
+
+// BatchDirs returns the directories. Each exists only after its first write.
+func (p *Plane) BatchDirs() BatchDirs {
+	return BatchDirs{Records: BatchDir{p, "orders"}, Tickets: BatchDir{p, "order-tickets"}, Uploads: BatchDir{p, "uploads"}}
+}
+
+// Path returns the path of a file. It is empty if the plane has no state directory.
+func (d BatchDir) Path(file string) string { return d.plane.file(d.name, file) }
+
+// Files returns the names of the files, or nothing if the directory cannot be read.
+func (d BatchDir) Files() (names []string) {
+	files, _ := os.ReadDir(d.Path(""))
+	for _, file := range files {
+		names = append(names, file.Name())
+	}
+	return names
+}
+
+// Create creates the directory if it is missing.
+func (d BatchDir) Create() error {
+	_, err := d.plane.subdir(d.name)
+	return err
+}
+
+// WriteJSON replaces a file as a whole.
+func (d BatchDir) WriteJSON(file string, v any) error {
+	if err := d.Create(); err != nil {
+		return err
+	}
+	return writeJSON(d.Path(file), v)
+}
+
+// These limits apply to the records and to the tickets of one plane.
+const (
+	submittedFor   = 30 * 24 * time.Hour // matches the plane's retention period for finished orders
+	maxSubmitted   = 10_000
+	submittedBytes = 32 << 20
+)
+
+// Sweep deletes the records and tickets that have expired. If too many remain, it also deletes the oldest.
+func (d BatchDirs) Sweep(now time.Time) error {
+	return errors.Join(d.Records.sweep(now), d.Tickets.sweep(now))
+}
+
+// copyFrom copies as many records and tickets as it can. It uses hard links, which are fast to create and preserve the
+// modification times.
+func (d BatchDirs) copyFrom(other BatchDirs) error {
+	return errors.Join(d.Records.linkAll(other.Records), d.Tickets.linkAll(other.Tickets), d.Sweep(time.Now()))
+}
+
+func (d BatchDir) sweep(now time.Time) error {
+	all, err := os.ReadDir(d.Path(""))
+	if os.IsNotExist(err) {
+		return nil
+	}
+	var files []fs.FileInfo
+	for _, e := range all {
+		if st, err := e.Info(); err == nil {
+			files = append(files, st)
+		}
+	}
+	slices.SortFunc(files, func(a, b fs.FileInfo) int {
+		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(a.Name(), b.Name()))
+	})
+	room := int64(submittedBytes)
+	for i, st := range files {
+		room -= st.Size()
+		if i < maxSubmitted && room >= 0 && now.Sub(st.ModTime()) < submittedFor {
+			continue
+		}
+		if rerr := os.Remove(d.Path(st.Name())); err == nil && !os.IsNotExist(rerr) {
+			err = rerr
+		}
+	}
+	return err
+}
+
+func (d BatchDir) linkAll(from BatchDir) error {
+	all, err := os.ReadDir(from.Path(""))
+	if os.IsNotExist(err) {
+		return nil
+	}
+	if err := d.Create(); err != nil {
+		return err
+	}
+	for _, e := range all {
+		if lerr := os.Link(from.Path(e.Name()), d.Path(e.Name())); !os.IsExist(lerr) {
+			err = cmp.Or(err, lerr)
+		}
+	}
+	return err
+}

@@ -1,0 +1,185 @@
+package localstate
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/system/clipath"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// Dirs locates fleet's per-user directories. The methods State, Cache and Runtime also create the directory
+// that they return, with mode 0700.
+type Dirs struct {
+	Getenv func(string) string
+	UID    int
+	// Job is the invitation of the job that runs the command, or nil. JobErr is set if it cannot be read. State then fails,
+	// so that the job does not act as the account's owner.
+	Job    *invitation.Invitation
+	JobErr error
+}
+
+// DirsOf returns the Dirs for the current user. A command uses those of its factory, which know of a job.
+func DirsOf(getenv func(string) string) Dirs { return Dirs{Getenv: getenv, UID: os.Getuid()} }
+
+func (d Dirs) home() string { return d.Getenv("HOME") }
+
+func (d Dirs) xdg(variable, below string) (string, error) {
+	if v := d.Getenv(variable); filepath.IsAbs(v) {
+		return v, nil
+	}
+	if h := d.home(); filepath.IsAbs(h) {
+		return filepath.Join(h, below), nil
+	}
+	return "", fmt.Errorf("neither %s nor HOME is an absolute path", variable)
+}
+
+// ConfigFiles returns the configuration files. The first one that sets a key wins.
+func (d Dirs) ConfigFiles() []string {
+	var files []string
+	if c, err := d.xdg("XDG_CONFIG_HOME", ".config"); err == nil {
+		files = append(files, filepath.Join(c, "fleet", "config.toml"))
+	}
+	return append(files, clipath.SystemRoot+"/etc/fleet/config.toml")
+}
+
+// Data returns the directory of the person's plugins and artifacts. It does not create the
+// directory.
+func (d Dirs) Data() (string, error) {
+	h, err := d.xdg("XDG_DATA_HOME", ".local/share")
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(h, "fleet"), nil
+}
+
+// State returns the state directory. A job with an invitation has its own.
+func (d Dirs) State() (string, error) {
+	if d.JobErr != nil {
+		return "", d.JobErr
+	}
+	state, err := d.accountState()
+	if err != nil || d.Job == nil {
+		return state, err
+	}
+	return d.jobState(state)
+}
+
+func (d Dirs) accountState() (string, error) {
+	dir, err := d.xdg("XDG_STATE_HOME", ".local/state")
+	if err == nil {
+		dir, err = d.private(filepath.Join(dir, "fleet"))
+		if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
+			return dir, err
+		}
+	}
+	// Suggest another directory, because an account in a container often has no writable home directory.
+	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", fmt.Errorf("%w: %w", errNoState, err)).WithHint("set XDG_STATE_HOME to a directory that you can write to")
+}
+
+var errNoState = errors.New("cannot store state")
+
+// Cache returns the cache directory. It refuses a location that belongs to another user, as can happen under
+// sudo. A directory created there would be unusable for that user.
+func (d Dirs) Cache() (string, error) {
+	h, err := d.xdg("XDG_CACHE_HOME", ".cache")
+	if err != nil {
+		return "", err
+	}
+	for above := h; ; above = filepath.Dir(above) {
+		st, err := os.Stat(above)
+		if errors.Is(err, fs.ErrNotExist) && above != "/" {
+			continue
+		}
+		if err != nil {
+			return "", err
+		}
+		if sys, ok := st.Sys().(*syscall.Stat_t); ok && int(sys.Uid) != d.UID {
+			return "", fmt.Errorf("%s belongs to uid %d, not to uid %d", above, sys.Uid, d.UID)
+		}
+		break
+	}
+	return d.private(filepath.Join(h, "fleet"))
+}
+
+// Runtime returns the directory for sockets (see clipath.SocketDir).
+func (d Dirs) Runtime() (string, error) {
+	dir, err := d.private(clipath.SocketDir(d.Getenv, d.UID))
+	if err != nil {
+		return "", fault.New(fault.Failure, "runtime_dir", "cannot use the directory for sockets: %w", err).
+			WithHint("set XDG_RUNTIME_DIR to a directory that only you can open")
+	}
+	return dir, nil
+}
+
+// private creates the directory if it is missing. An existing directory must belong to this user, must be
+// inaccessible to others, and must not be a symbolic link.
+func (d Dirs) private(dir string) (string, error) {
+	// Usually the directory exists. This fast path matters, because one command calls this method several
+	// times.
+	if err := d.owned(dir); err == nil {
+		return dir, nil
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return "", fmt.Errorf("cannot create %s: %w", filepath.Dir(dir), err)
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", fmt.Errorf("cannot create %s: %w", dir, err)
+	}
+	if err := d.owned(dir); err != nil {
+		return "", err
+	}
+	return dir, nil
+}
+
+func (d Dirs) owned(dir string) error {
+	st, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+	sys, ok := st.Sys().(*syscall.Stat_t)
+	switch {
+	case !st.IsDir():
+		return fmt.Errorf("%s is not a directory", dir)
+	case ok && int(sys.Uid) != d.UID:
+		return fmt.Errorf("%s belongs to uid %d, not to uid %d", dir, sys.Uid, d.UID)
+	case st.Mode().Perm()&0o077 != 0:
+		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), printable.Shell(dir))
+	}
+	return nil
+}
+
+// Exists reports whether the path exists. It does not follow a symbolic link.
+func Exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// subdir returns a private subdirectory for this plane's state, creating it if necessary.
+func (p *Plane) subdir(name string) (string, error) {
+	if p.noState != nil {
+		return "", p.noState
+	}
+	return Dirs{UID: os.Getuid()}.private(p.file(name))
+}
+
+func writeJSON(path string, v any) error {
+	b, err := json.Marshal(v)
+	if err == nil {
+		err = durable.WriteFile(path, append(b, '\n'), 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write state: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,5 @@
+package localstate
+
+import "fleet.example/fleet/contrib/test/programs"
+
+func init() { programs.IgnoreInstalled() }

@@ -1,0 +1,89 @@
+package localstate
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// jobState returns the job's state directory, which is below that of the account.
+func (d Dirs) jobState(account string) (string, error) {
+	dir := filepath.Join(account, "jobs", d.Job.Key.Digest().Hex()[:16], "fleet")
+	if !Exists(dir) && hasEarlierState(account, d.Job) {
+		if err := copyEarlierState(account, dir); err != nil {
+			return "", fmt.Errorf("cannot copy the job's earlier state: %w", err)
+		}
+	}
+	return d.private(dir)
+}
+
+// hasEarlierState reports whether the job has used the account's state, as with release ce7e2f90, and no person has. The job
+// must not forget its batches, or the lists that it has accepted.
+func hasEarlierState(account string, job *invitation.Invitation) bool {
+	if Exists(filepath.Join(account, "default-plane")) { // only a person's login writes this file
+		return false
+	}
+	passes, _ := fs.Glob(os.DirFS(account), TeamsDir+"/*/"+teamPassFile+"-"+job.Key.Digest().Hex()) // the pattern is valid
+	return len(passes) > 0
+}
+
+// notInherited has the names that a job does not copy. The login can be that of another job.
+var notInherited = []string{"jobs", "verified-plugins", "session", retiredFile, "login-key"}
+
+// copyEarlierState creates "dir" as a whole, or not at all.
+func copyEarlierState(account, dir string) error {
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return err
+	}
+	draft, err := os.MkdirTemp(filepath.Dir(dir), ".copy-")
+	if err != nil {
+		return err
+	}
+	defer rmtree.Remove(draft)
+	if err := copyInherited(account, draft); err != nil {
+		return err
+	}
+	if err := os.Rename(draft, dir); !Exists(dir) { // another command of the job may be quicker
+		return err
+	}
+	return nil
+}
+
+func copyInherited(from, to string) error {
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		source := filepath.Join(from, entry.Name())
+		target := filepath.Join(to, entry.Name())
+		switch {
+		case slices.Contains(notInherited, entry.Name()):
+		case entry.IsDir():
+			err = copyInherited(source, target)
+		case entry.Type().IsRegular():
+			err = copyStateFile(source, target)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func copyStateFile(from, to string) error {
+	content, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(to, content, 0o600)
+}

@@ -1,0 +1,50 @@
+package localstate
+
+import (
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/system/durable"
+)
+
+// KnownPlanes returns the sorted URLs of the planes that this computer has used.
+func (d Dirs) KnownPlanes() (urls []string) {
+	planes, err := d.stateFile("planes")
+	if err != nil {
+		return nil
+	}
+	entries, _ := os.ReadDir(planes) // a computer without a plane lacks the directory
+	for _, e := range entries {
+		var record planeRecord
+		if durable.ReadJSON(filepath.Join(planes, e.Name(), "plane.json"), &record) == nil && record.URL != "" {
+			urls = append(urls, record.URL)
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+// ResolvePlane returns the URL of the only known plane with this host name, or with this host and port. It returns any
+// other word unchanged.
+func (d Dirs) ResolvePlane(word string) string {
+	if word == "" || strings.Contains(word, "://") {
+		return word
+	}
+	matches := slices.DeleteFunc(d.KnownPlanes(), func(known string) bool {
+		u, err := url.Parse(known)
+		return err != nil || (!strings.EqualFold(word, u.Hostname()) && !strings.EqualFold(word, u.Host))
+	})
+	if len(matches) != 1 {
+		return word
+	}
+	return matches[0]
+}
+
+// TeamDirBeside returns a directory for the plane's own team, next to one that another plane's team has.
+func (p *Plane) TeamDirBeside(taken string) string {
+	host := strings.TrimSuffix(strings.TrimPrefix(p.URL(), "https://"), ":8443")
+	return taken + "-" + strings.NewReplacer(":", "-", "[", "", "]", "").Replace(host)
+}

@@ -1,0 +1,241 @@
+package localstate
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/naming"
+)
+
+// Links has the SSH destinations of machines.
+type Links struct{ plane *Plane }
+
+// Links returns that part of the plane's state.
+func (p *Plane) Links() Links { return Links{p} }
+
+// Link records a machine's SSH destination.
+type Link = sshlink.Link
+
+type linkFile struct {
+	Links map[string]Link `json:"links"` // the key is the machine ID
+}
+
+// linkStore has the links of a plane in memory. All uses of a plane in one command share it, so the command parses
+// the file once, and again only after a change.
+type linkStore struct {
+	writer linkWriter
+	file   durable.Cached[linkIndex]
+}
+
+// linkIndex is the content of links.json, prepared for lookups. Nobody changes it.
+type linkIndex struct {
+	linkFile
+	sorted []Link // by name and ID
+}
+
+func (x *linkIndex) prepare() {
+	for id, l := range x.Links {
+		if l.Sudo() { // a released program has put the team's account into the destination
+			l.Host = strings.TrimPrefix(l.Host, "root@")
+			x.Links[id] = l
+		}
+	}
+	x.sorted = slices.SortedFunc(maps.Values(x.Links), func(a, b Link) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Machine, b.Machine))
+	})
+}
+
+func (s Links) linkStore() *linkStore {
+	if s.plane.sharedLinks != nil {
+		return s.plane.sharedLinks
+	}
+	return &s.plane.ownLinks
+}
+
+func (s Links) linkIndex() (linkIndex, error) {
+	return s.linkStore().file.ReadAndPrepare(s.plane.file("links.json"), (*linkIndex).prepare)
+}
+
+// All returns all links, sorted by name and ID.
+func (s Links) All() ([]Link, error) {
+	x, err := s.linkIndex()
+	if err != nil {
+		return nil, err
+	}
+	return append([]Link{}, x.sorted...), nil
+}
+
+// Find is the function FindLink on all links. A full name or ID needs no search.
+func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
+	x, err := s.linkIndex()
+	if err != nil {
+		return l, false, err
+	}
+	if l, found := x.Links[word]; found {
+		return l, true, nil
+	}
+	first, _ := slices.BinarySearchFunc(x.sorted, word, func(l Link, name string) int { return strings.Compare(l.Name, name) })
+	end := first
+	for end < len(x.sorted) && x.sorted[end].Name == word {
+		end++
+	}
+	if exact || end > first {
+		return FindLink(x.sorted[first:end], word, true)
+	}
+	return FindLink(x.sorted, word, false)
+}
+
+// Get returns the link of a machine.
+func (s Links) Get(machine string) (l Link, found bool, err error) {
+	x, err := s.linkIndex()
+	l, found = x.Links[machine]
+	l.SSHArgs = slices.Clone(l.SSHArgs)
+	return l, found, err
+}
+
+// Save adds or replaces the link of l.Machine. It removes any other link that points to the same host
+// and data directory, because a directory holds only one machine.
+func (s Links) Save(ctx context.Context, l Link) error { return s.SaveAll(ctx, []Link{l}) }
+
+// SaveAll is like Save for each link in turn, with one write.
+func (s Links) SaveAll(ctx context.Context, links []Link) error {
+	ids := make([]string, len(links))
+	for i, l := range links {
+		ids[i] = l.Machine
+	}
+	if err := s.plane.Changes().noteMachines(ChangeLink, ids); err != nil {
+		return err
+	}
+	return s.updateLinks(ctx, func(m map[string]Link) {
+		holder := map[[3]string]string{}
+		for _, l := range links {
+			m[l.Machine], holder[l.Installation()] = l, l.Machine
+		}
+		maps.DeleteFunc(m, func(machine string, l Link) bool {
+			last, taken := holder[l.Installation()]
+			return l.DataDir != "" && taken && last != machine
+		})
+	})
+}
+
+// Attempt is the result of a connection to a machine, as Link.Last and Link.At have it.
+type Attempt struct {
+	Last string
+	At   wire.TimeText
+}
+
+// RecordAttempts stores the attempts of linked machines, by ID, with one write.
+func (s Links) RecordAttempts(ctx context.Context, attempts map[string]Attempt) error {
+	return s.updateLinks(ctx, func(m map[string]Link) {
+		for id, attempt := range attempts {
+			if l, ok := m[id]; ok {
+				l.Last = attempt.Last
+				l.At = attempt.At
+				m[id] = l
+			}
+		}
+	})
+}
+
+// Update applies change() to a machine's link. It does nothing if the machine is not linked.
+func (s Links) Update(ctx context.Context, machine string, change func(*Link)) error {
+	return s.updateLinks(ctx, func(m map[string]Link) {
+		if l, ok := m[machine]; ok {
+			change(&l)
+			m[machine] = l
+		}
+	})
+}
+
+// copyLinks copies links from another Plane's state, without overwriting existing ones.
+func (s Links) copyLinks(ctx context.Context, from *Plane) error {
+	links, err := from.Links().All()
+	if err != nil || len(links) == 0 {
+		return err
+	}
+	return s.updateLinks(ctx, func(m map[string]Link) {
+		for _, l := range links {
+			if _, ok := m[l.Machine]; !ok {
+				m[l.Machine] = l
+			}
+		}
+	})
+}
+
+// Remove removes the links of machines from this computer, with one write.
+func (s Links) Remove(ctx context.Context, machines ...string) error {
+	return s.updateLinks(ctx, func(m map[string]Link) {
+		for _, id := range machines {
+			delete(m, id)
+		}
+	})
+}
+
+// FindLink looks up a link by machine ID or name. Unless "exact" is set, a unique prefix also matches. If
+// several links match, FindLink returns a usage error.
+func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err error) {
+	matches := []func(*Link) bool{
+		func(l *Link) bool { return l.Machine == machine },
+		func(l *Link) bool { return l.Name == machine },
+		func(l *Link) bool { return naming.Abbreviates(machine, l.Name, l.Machine) },
+	}
+	if exact {
+		matches = matches[:2]
+	}
+	for _, match := range matches {
+		var fit []Link
+		for i := range links {
+			if match(&links[i]) {
+				fit = append(fit, links[i])
+			}
+		}
+		switch {
+		case len(fit) == 1:
+			return fit[0], true, nil
+		case len(fit) > 1:
+			names := make([]string, len(fit))
+			for i, l := range fit {
+				names[i] = l.Name + " (" + l.Machine + ")"
+				if l.Account != "" {
+					names[i] += " of account " + l.Account
+				}
+			}
+			return Link{}, false, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", machine, len(fit), strings.Join(names, ", "))
+		}
+	}
+	return Link{}, false, nil
+}
+
+// Has reports whether exactly one link has this name or ID.
+func (s Links) Has(machine string) bool {
+	_, found, _ := s.Find(machine, true) // the caller that needs the link reports the error
+	return found
+}
+
+// AddIdentity adds a key file to each link that names its keys with -i.
+func (s Links) AddIdentity(ctx context.Context, file string) error {
+	return s.updateLinks(ctx, func(links map[string]Link) {
+		for id, l := range links {
+			l.SSHArgs = WithIdentity(l.SSHArgs, file)
+			links[id] = l
+		}
+	})
+}
+
+// WithIdentity adds a key file to ssh flags that have -i. Without -i, the person's ssh configuration chooses the key.
+func WithIdentity(args []string, file string) []string {
+	flags, err := sshconfig.FlagsOf(args)
+	if err != nil || len(flags.Identities) == 0 || slices.Contains(flags.Identities, file) {
+		return args
+	}
+	flags.Identities = append([]string{file}, flags.Identities...)
+	return flags.Args()
+}

@@ -1,0 +1,68 @@
+package localstate
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"reflect"
+	"sync"
+)
+
+// linkWriter combines concurrent link changes into one write. A command for many machines therefore does
+// not compete with itself for the file lock. Each change is durable when updateLinks returns.
+type linkWriter struct {
+	writing sync.Mutex // held during a write; guards linkChange.err
+	mu      sync.Mutex // guards the "waiting" field
+	waiting []*linkChange
+}
+
+type linkChange struct {
+	apply func(map[string]Link)
+	err   error
+}
+
+var errUnchanged = errors.New("no link has changed")
+
+// updateLinks applies change() to the links, and saves them if anything changed.
+func (s Links) updateLinks(ctx context.Context, change func(map[string]Link)) error {
+	w, own := &s.linkStore().writer, &linkChange{apply: change}
+	w.mu.Lock()
+	w.waiting = append(w.waiting, own)
+	w.mu.Unlock()
+
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	w.mu.Lock()
+	changes := w.waiting // may not include this call's change, if an earlier write already applied it
+	w.waiting = nil
+	w.mu.Unlock()
+	if len(changes) > 0 {
+		// Canceling one caller must not make the others fail. UpdateJSON has its own deadline.
+		err := s.writeLinks(context.WithoutCancel(ctx), changes)
+		for _, c := range changes {
+			c.err = err
+		}
+	}
+	return own.err
+}
+
+func (s Links) writeLinks(ctx context.Context, changes []*linkChange) error {
+	var f linkFile
+	err := s.plane.update(ctx, "links.json", &f, func() error {
+		if f.Links == nil {
+			f.Links = map[string]Link{}
+		}
+		before := maps.Clone(f.Links)
+		for _, c := range changes {
+			c.apply(f.Links)
+		}
+		if reflect.DeepEqual(before, f.Links) {
+			return errUnchanged
+		}
+		return nil
+	})
+	if errors.Is(err, errUnchanged) {
+		return nil
+	}
+	return err
+}

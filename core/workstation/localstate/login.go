@@ -1,0 +1,136 @@
+package localstate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// Login has the last login: the person, the key and the sessions.
+type Login struct{ plane *Plane }
+
+// Login returns that part of the plane's state.
+func (p *Plane) Login() Login { return Login{p} }
+
+// LimitedKeyHint explains why a limited key gets no connection to a machine.
+const LimitedKeyHint = "your key is limited, so it works only with fleet run; to see what it allows: fleet team status"
+
+// HasLimitedKey reports whether the key of the last login is a limited key of the team.
+func (s Login) HasLimitedKey() bool {
+	if s.plane.Team() == nil {
+		return false
+	}
+	_, key := s.plane.Team().Holder(s.Key())
+	return key != nil && key.Limited
+}
+
+// Keep stores the session that the key with this fingerprint has opened.
+func (s Login) Keep(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) error {
+	err := s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
+		if err := s.retireSession(); err != nil {
+			return err
+		}
+		s.plane.rec.URL = url
+		s.plane.rec.RootsPEM = rootsPEM
+		s.plane.rec.Person = a.Person
+		s.plane.rec.Key = key
+		s.plane.rec.Expires = a.ExpiresAt.String()
+		return durable.WriteFile(s.plane.file("session"), []byte(a.Token+"\n"), 0o600)
+	})
+	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
+		return s.plane.Machines().ExpectProofs()
+	}
+	return err
+}
+
+// Person returns the name of the person who logged in last.
+func (s Login) Person() string { return s.plane.rec.Person }
+
+// Key returns the fingerprint of the key with which the person last logged in.
+func (s Login) Key() string { return s.plane.rec.Key }
+
+// PublicKey returns the last login's public key in authorized_keys format. It returns "" if that login used an
+// old version of fleet, which did not store the key.
+func (s Login) PublicKey() string { return s.plane.rec.PublicKey }
+
+// KeepKey stores the public key that was used to log in, in authorized_keys format.
+func (s Login) KeepKey(ctx context.Context, authorized string) error {
+	return s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
+		s.plane.rec.PublicKey = authorized
+		return nil
+	})
+}
+
+// KeyFile returns the path that was given with --key at the last login, or "" if there was none.
+func (s Login) KeyFile() string {
+	b, err := durable.ReadPrivate(s.plane.file("login-key"), 4096)
+	if err != nil {
+		return "" // ignore the error: the person can still pass --key
+	}
+	return strings.TrimSuffix(string(b), "\n")
+}
+
+// SetKeyFile remembers the path to the login key, or forgets it if the path is empty. The path is in a file
+// of its own, because older versions of fleet refuse unknown fields in plane.json.
+func (s Login) SetKeyFile(path string) error {
+	if path == "" {
+		return durable.Remove(s.plane.file("login-key"))
+	}
+	return durable.WriteFile(s.plane.file("login-key"), []byte(path+"\n"), 0o600)
+}
+
+// Session returns the login session's token. If the session is missing or expired, the error tells the person
+// to log in.
+func (s Login) Session() (secret.Text, error) {
+	need := func(format string) error {
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, s.plane.rec.URL).WithHint("fleet login %s", printable.Shell(s.plane.rec.URL))
+	}
+	b, err := durable.ReadPrivate(s.plane.file("session"), 4096)
+	if errors.Is(err, fs.ErrNotExist) {
+		return secret.Text{}, need("not logged in to the plane %s")
+	}
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
+	}
+	if s.SessionSeemsOver() {
+		return secret.Text{}, need("the login session at the plane %s has expired")
+	}
+	return secret.Of(string(b)), nil
+}
+
+// SessionSeemsOver reports whether the session has expired by this computer's clock.
+func (s Login) SessionSeemsOver() bool {
+	at, err := time.Parse(time.RFC3339Nano, s.plane.rec.Expires)
+	return err == nil && time.Now().After(at)
+}
+
+// replacedKeyFile has the fingerprints of the old key and of the new key, while a replacement is not finished.
+const replacedKeyFile = "replaced-key"
+
+// KeyReplacedBy returns the old key of an unfinished replacement by this key, or "". Both are fingerprints.
+func (s Login) KeyReplacedBy(next string) string {
+	text, _ := durable.ReadPrivate(s.plane.file(replacedKeyFile), 4096) // without the file, the person names the old key
+	old, found := strings.CutSuffix(string(text), " "+next+"\n")
+	if !found {
+		return ""
+	}
+	return old
+}
+
+// BeginReplacement remembers the old key, because the login with the new key forgets it.
+func (s Login) BeginReplacement(old, next string) error {
+	return durable.WriteFile(s.plane.file(replacedKeyFile), []byte(old+" "+next+"\n"), 0o600)
+}
+
+// EndReplacement removes the record of BeginReplacement.
+func (s Login) EndReplacement() error { return durable.Remove(s.plane.file(replacedKeyFile)) }

@@ -1,0 +1,56 @@
+package localstate
+
+import (
+	"encoding/pem"
+	"errors"
+	"net/http/httptest"
+	"slices"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	for _, how := range []string{"follow", "login"} {
+		t.Run(how, func(t *testing.T) {
+			d, ctx, id := dirs(t), t.Context(), wire.NewMachineID()
+			move := func(from *Plane, url string) *Plane {
+				var moved error
+				if from != nil && how == "follow" {
+					moved = from.Follow(ctx, d, url)
+				} else {
+					_, moved = d.SaveLogin(ctx, url, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_abc", Person: "dana"})
+				}
+				p, err := d.OpenPlane(url)
+				if err := errors.Join(moved, err); err != nil {
+					t.Fatal(err)
+				}
+				return p
+			}
+			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
+			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
+				a.KeepURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
+				t.Fatal(err)
+			}
+			b := move(a, "https://b.example")
+			if got := b.BatchDirs().Records.Files(); !slices.Equal(got, []string{"first"}) {
+				t.Errorf("the records are %q", got)
+			}
+			if got := b.AuditHead(); got != head {
+				t.Errorf("the verified audit entry is %+v", got)
+			}
+			if u, err := b.URLs(); !slices.Contains(u.Known, "https://also.example") {
+				t.Errorf("the known URLs are %q, %v", u.Known, err)
+			}
+			if err := b.BatchDirs().Records.WriteJSON("second", argv); err != nil {
+				t.Fatal(err)
+			}
+			if got := move(b, "https://a.example").BatchDirs().Records.Files(); !slices.Equal(got, []string{"first", "second"}) {
+				t.Errorf("after the plane has moved back, the records are %q", got)
+			}
+		})
+	}
+}

@@ -1,0 +1,315 @@
+package localstate
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// Plane is the local state for one plane. Its own methods concern the URL, the root certificates and the audit log.
+// Every other subject has a type: Login, Links, Machines, Admissions, Meetings and BatchDirs, and for the team, Membership,
+// Entries, Changes and Lists.
+type Plane struct {
+	dir string
+	rec planeRecord
+	// noState is nil unless the plane has no state directory, and then gives the reason. Such a plane reads no files,
+	// and each write fails with this error.
+	noState error
+
+	ownLinks    linkStore
+	sharedLinks *linkStore // replaces ownLinks within a command
+	addressed   addressIndex
+	team        planeTeam
+}
+
+type planeRecord struct {
+	URL      string `json:"url"`
+	RootsPEM string `json:"roots_pem"` // trusted root certificates, or "system" for those of the OS
+	Person   string `json:"person"`
+	Key      string `json:"key"` // fingerprint of the key that last logged in
+	// PublicKey is the key used for the last login, in authorized_keys format. It becomes a signer on newly
+	// installed machines.
+	PublicKey string `json:"public_key,omitempty"`
+	Expires   string `json:"session_expires"`
+	// AuditSeq and AuditHash name the last audit entry that was verified.
+	AuditSeq  uint64 `json:"audit_seq"`
+	AuditHash string `json:"audit_hash"`
+}
+
+// NormalURL validates and normalizes a plane URL. The result uses https, has a lowercase host and no path, and
+// omits the default port 443.
+func NormalURL(s string) (string, error) {
+	u, err := wire.PlaneURL(s)
+	if err != nil {
+		return "", fault.Usagef("%q is not the URL of a plane, such as https://fleet.example.org:8443", s)
+	}
+	return u, nil
+}
+
+func (d Dirs) planeDir(url string) (string, error) {
+	st, err := d.State()
+	if err != nil {
+		return "", err
+	}
+	sum := sha256.Sum256([]byte(url))
+	if _, err := d.private(filepath.Join(st, "planes")); err != nil {
+		return "", err
+	}
+	return d.private(filepath.Join(st, "planes", hex.EncodeToString(sum[:8])))
+}
+
+// ErrNoPlane means that this computer has no stored login for the plane.
+var ErrNoPlane = errors.New("no login is stored on this computer")
+
+// firstLogin returns a hint that explains how to log in to a plane for the first time.
+func firstLogin(url string) string {
+	return "log in with fleet login " + printable.Shell(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
+}
+
+// OpenPlane returns the plane with the given URL. An empty URL selects the plane that the person last logged
+// in to.
+func (d Dirs) OpenPlane(url string) (*Plane, error) {
+	if url == "" {
+		st, err := d.State()
+		if err != nil {
+			return nil, err
+		}
+		b, err := durable.ReadPrivate(filepath.Join(st, "default-plane"), 4096)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%w", ErrNoPlane).WithHint("%s", firstLogin("URL"))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot read state: %w", err)
+		}
+		url = strings.TrimSpace(string(b))
+	}
+	url, err := NormalURL(d.ResolvePlane(url))
+	if err != nil {
+		if known := d.KnownPlanes(); len(known) > 0 {
+			err = fault.Of(err).WithHint("this computer knows %s", strings.Join(known, ", "))
+		}
+		return nil, err
+	}
+	dir, err := d.planeDir(url)
+	if err != nil {
+		return nil, err
+	}
+	p := &Plane{dir: dir}
+	if err := durable.ReadJSON(p.file("plane.json"), &p.rec); err != nil {
+		return nil, err
+	}
+	if p.rec.URL != url {
+		return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot use the plane %s: %w", url, ErrNoPlane).WithHint("%s", firstLogin(url))
+	}
+	return p, nil
+}
+
+// SaveLogin stores a login and makes its plane the default. It also copies any state that is stored under the plane's
+// other URLs, because the plane may have moved.
+func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) (*Plane, error) {
+	dir, err := d.planeDir(url)
+	if err != nil {
+		return nil, err
+	}
+	p := &Plane{dir: dir}
+	first := !Exists(p.file("plane.json"))
+	if err := p.Login().Keep(ctx, url, rootsPEM, key, a); err != nil {
+		return nil, err
+	}
+	p.copyFromOtherURLs(ctx, first)
+	return p, d.SetDefaultPlane(url)
+}
+
+// copyFromOtherURLs copies the state that is stored under the plane's other URLs. On a conflict, the state from the most
+// recent login wins. "first" is true for the first login at p's URL. Errors are ignored, because the login
+// works without this state.
+func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
+	others, hasLinks := p.otherLogins(), Exists(p.file("links.json"))
+	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.rec.Expires, a.rec.Expires) })
+	for _, other := range others {
+		if !hasLinks { // copy the links only once, so that deleted links do not reappear
+			p.Links().copyLinks(ctx, other)
+			p.Membership().copyTeam(other)
+		}
+		p.Machines().copyAddresses(other)
+		p.BatchDirs().copyFrom(other.BatchDirs())
+		if !first {
+			continue
+		}
+		var u URLs
+		if durable.ReadJSON(other.file("urls.json"), &u) == nil && len(u.Known) > 0 {
+			p.KeepURLs(ctx, "", u.Known...)
+		}
+		if p.rec.AuditSeq == 0 { // keep the last verified entry, so that changing the URL cannot hide a rewritten audit log
+			p.SetAuditHead(ctx, other.AuditHead())
+		}
+	}
+}
+
+// Dir returns the directory with this computer's state for the plane.
+func (p *Plane) Dir() string { return p.dir }
+
+// file returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
+func (p *Plane) file(names ...string) string {
+	if p.noState != nil {
+		return ""
+	}
+	return filepath.Join(p.dir, filepath.Join(names...))
+}
+
+// update is durable.UpdateJSON for one of the plane's files.
+func (p *Plane) update(ctx context.Context, name string, v any, change func() error) error {
+	if p.noState != nil {
+		return p.noState
+	}
+	return durable.UpdateJSON(ctx, p.file(name), v, change)
+}
+
+// URL returns the plane's normalized URL.
+func (p *Plane) URL() string { return p.rec.URL }
+
+// RootsPEM returns the root certificates with which fleet verifies the plane. The text "system"
+// stands for the root certificates of the operating system.
+func (p *Plane) RootsPEM() string { return p.rec.RootsPEM }
+
+// AuditHead returns the last audit entry that was verified on this computer. Seq is 0 if
+// there is none.
+func (p *Plane) AuditHead() wire.AuditHead {
+	return wire.AuditHead{Seq: p.rec.AuditSeq, Hash: p.rec.AuditHash}
+}
+
+// SetAuditHead stores the last verified audit entry.
+func (p *Plane) SetAuditHead(ctx context.Context, h wire.AuditHead) error {
+	return p.update(ctx, "plane.json", &p.rec, func() error {
+		p.rec.AuditSeq, p.rec.AuditHash = h.Seq, h.Hash
+		return nil
+	})
+}
+
+// AddRoots adds root certificates to those that fleet trusts for this plane.
+func (p *Plane) AddRoots(ctx context.Context, pem string) error {
+	return p.update(ctx, "plane.json", &p.rec, func() error {
+		if !strings.Contains(p.rec.RootsPEM, strings.TrimSpace(pem)) {
+			p.rec.RootsPEM = strings.TrimRight(p.rec.RootsPEM, "\n") + "\n" + pem
+		}
+		return nil
+	})
+}
+
+// SetRoots replaces the roots that fleet trusts for this plane. They can be planeclient.SystemRoots.
+func (p *Plane) SetRoots(ctx context.Context, roots string) error {
+	err := p.update(ctx, "plane.json", &p.rec, func() error {
+		p.rec.RootsPEM = roots
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return p.Changes().Note(TeamChange{Kind: ChangePlane})
+}
+
+// KeepOnlyRoots stops trusting the root certificates that are not in the given PEM text. It adds none, and changes
+// nothing if none would be left.
+func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
+	before := p.rec.RootsPEM
+	err := p.update(ctx, "plane.json", &p.rec, func() error {
+		kept := ""
+		for block, rest := pem.Decode([]byte(p.rec.RootsPEM)); block != nil; block, rest = pem.Decode(rest) {
+			if root := string(pem.EncodeToMemory(block)); planeclient.HasRoot(valid, root) {
+				kept += root
+			}
+		}
+		if kept != "" {
+			p.rec.RootsPEM = kept
+		}
+		return nil
+	})
+	if err != nil || p.rec.RootsPEM == before {
+		return err
+	}
+	return p.Changes().Note(TeamChange{Kind: ChangePlane})
+}
+
+// Follow switches to the plane's new URL and makes it the default. It copies the plane's local state,
+// including the login session, links and submitted orders, to the new URL's directory. The old directory is
+// kept.
+func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
+	dir, err := d.planeDir(url)
+	if err != nil {
+		return err
+	}
+	n := &Plane{dir: dir}
+	for _, name := range []string{"links.json", "session", retiredFile, "login-key", "urls.json"} {
+		b, err := durable.ReadPrivate(p.file(name), maxMoved)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			err = durable.WriteFile(n.file(name), b, 0o600)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot copy the local state for the plane's new URL: %w", err)
+		}
+	}
+	if err := n.Machines().copyAddresses(p); err != nil {
+		return fmt.Errorf("cannot copy the stored order addresses for the plane's new URL: %w", err)
+	}
+	if err := n.Membership().copyTeam(p); err != nil {
+		return fmt.Errorf("cannot copy the choice of a team for the plane's new URL: %w", err)
+	}
+	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
+	if err := n.update(ctx, "plane.json", &n.rec, func() error {
+		n.rec = p.rec
+		n.rec.URL = url
+		return nil
+	}); err != nil {
+		return err
+	}
+	n.team.view = p.team.view
+	n.team.changed = p.team.changed
+	if err := n.Changes().Note(TeamChange{Kind: ChangePlane}); err != nil {
+		return err
+	}
+	return d.SetDefaultPlane(url)
+}
+
+// SetDefaultPlane selects the plane for commands that name none.
+func (d Dirs) SetDefaultPlane(url string) error {
+	st, err := d.State()
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(st, "default-plane"), []byte(url+"\n"), 0o600)
+}
+
+// maxMoved is the largest file that Follow copies, in bytes.
+const maxMoved = 64 << 20
+
+// Team returns the plane's team, or nil.
+func (p *Plane) Team() *teamdir.View { return p.team.view }
+
+// machinesIn returns the IDs that have a file in one of the plane's directories.
+func (p *Plane) machinesIn(dir string) (ids []string) {
+	entries, _ := os.ReadDir(p.file(dir)) // the directory is created with its first file
+	for _, e := range entries {
+		if wire.IsMachineID(e.Name()) {
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids
+}

@@ -1,0 +1,65 @@
+package localstate
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+const maxSecret = 4096 // bytes
+
+// ReadSecret reads a secret from a file. It fails if other accounts can access the file, and suggests the
+// chmod command that fixes this.
+func ReadSecret(path string) ([]byte, error) {
+	b, err := durable.ReadSecret(path, maxSecret)
+	if errors.Is(err, durable.ErrNotPrivate) && isMountedSecret(path) {
+		return textfile.ReadFile(path, maxSecret)
+	}
+	if st, serr := os.Stat(path); errors.Is(err, durable.ErrNotPrivate) && serr == nil && st.Mode().Perm()&0o077 != 0 {
+		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", printable.Shell(path))
+	}
+	return textfile.Decode(b), err
+}
+
+// isMountedSecret reports whether a file looks like a secret of Docker or Kubernetes. These are readable for everybody in the
+// container, and chmod fails on their read-only mount.
+func isMountedSecret(path string) bool {
+	const readOnly = 1 // ST_RDONLY on Linux, MNT_RDONLY on macOS
+	var mount syscall.Statfs_t
+	st, err := os.Stat(path)
+	if err != nil || syscall.Statfs(path, &mount) != nil {
+		return false
+	}
+	return mount.Flags&readOnly != 0 && st.Mode().Perm()&0o022 == 0
+}
+
+// ReadInvitation is like ReadSecret, but also reads a pipe that strangers cannot write to.
+func ReadInvitation(path string) ([]byte, error) {
+	st, err := os.Stat(path)
+	if err == nil && st.Mode().Type() == fs.ModeNamedPipe && st.Mode().Perm()&0o002 == 0 {
+		return textfile.ReadFile(path, invitation.MaxSize)
+	}
+	return ReadSecret(path)
+}
+
+// TokenFile reads an automation token from a private file.
+func TokenFile(path string) (secret.Text, error) {
+	b, err := ReadSecret(path)
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot read the token file: %w", err)
+	}
+	t := secret.Of(string(b))
+	if t.Empty() {
+		return t, fmt.Errorf("cannot read the token file: %s is empty", path)
+	}
+	return t, nil
+}

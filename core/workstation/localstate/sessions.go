@@ -1,0 +1,180 @@
+package localstate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Invariant: this computer forgets the token of a login session only when the plane has ended the session, or when it
+// has expired. A new login or a logout first moves the token to retiredFile, where no command uses it except to end it.
+// A login does not end the same person's earlier session, because running commands may still use it.
+//
+// A released version of fleet does not know retiredFile, and forgets the session that it replaces.
+
+const (
+	// retiredFile has one line for each session: the token, and the time when it expires.
+	retiredFile = "retired-sessions"
+	// maxRetired is how many sessions a plane keeps for one person. It ends older ones by itself.
+	maxRetired = 2048
+	// maxRetiredBytes is the size limit of retiredFile.
+	maxRetiredBytes = 1 << 20
+)
+
+type retiredSession struct {
+	token   secret.Text
+	expires string // in RFC 3339 format; a session with any other text does not expire
+}
+
+func (s retiredSession) expired() bool {
+	at, err := time.Parse(time.RFC3339Nano, s.expires)
+	return err == nil && time.Now().After(at)
+}
+
+// readExposed reads a file with sessions, whatever its mode is: a token that others could read must be ended all the
+// more. A missing file is empty.
+func readExposed(path string) (string, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot read the login session: %w", err)
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, maxRetiredBytes))
+	if err != nil {
+		return "", fmt.Errorf("cannot read the login session: %w", err)
+	}
+	return string(b), nil
+}
+
+// parseSessions reads the lines of retiredFile, or the line of the file "session", which has no time. It skips lines
+// that cannot be sent as a token.
+func parseSessions(text, expires string) (all []retiredSession) {
+	for line := range strings.Lines(text) {
+		token, own, found := strings.Cut(strings.TrimSpace(line), " ")
+		if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+			continue
+		}
+		if !found {
+			own = expires
+		}
+		all = append(all, retiredSession{token: secret.Of(token), expires: own})
+	}
+	return all
+}
+
+func (s Login) sessionsIn(name string) ([]retiredSession, error) {
+	text, err := readExposed(s.plane.file(name))
+	return parseSessions(text, s.plane.rec.Expires), err
+}
+
+// writeRetired replaces retiredFile. The caller holds the lock of plane.json.
+func (s Login) writeRetired(all []retiredSession) error {
+	if len(all) == 0 {
+		return durable.Remove(s.plane.file(retiredFile))
+	}
+	var b strings.Builder
+	for _, session := range all[max(0, len(all)-maxRetired):] {
+		b.WriteString(session.token.Reveal() + " " + session.expires + "\n")
+	}
+	return durable.WriteFile(s.plane.file(retiredFile), []byte(b.String()), 0o600)
+}
+
+// retireSession copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
+// the lock of plane.json.
+func (s Login) retireSession() error {
+	earlier, err := s.sessionsIn(retiredFile)
+	if err != nil {
+		return err
+	}
+	current, err := s.sessionsIn("session")
+	if err != nil {
+		return err
+	}
+	return s.writeRetired(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
+}
+
+// End stops using the login session on this computer. EndSessions then ends it at the plane. Everything else that is
+// stored about the plane stays.
+func (s Login) End(ctx context.Context) error {
+	return s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
+		if err := s.retireSession(); err != nil {
+			return err
+		}
+		for _, m := range s.plane.Meetings().All() {
+			s.plane.Meetings().Drop(m)
+		}
+		return durable.Remove(s.plane.file("session"))
+	})
+}
+
+// EndSessions ends all sessions that this computer has for the plane, except the current one. That includes sessions
+// from the plane's other URLs. After an error, another call continues with the sessions that are left.
+func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
+	all, err := s.unusedSessions()
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	client, err := connect(s.plane.URL(), s.plane.RootsPEM())
+	if err != nil {
+		return err
+	}
+
+	ended := map[secret.Digest]bool{}
+	var planeErr error
+	for _, session := range all {
+		// The plane is asked about an expired session too, because this computer's clock may be wrong.
+		err := client.As(session.token).Logout(ctx)
+		if err != nil && fault.Of(err).Code != wire.CodeLoginRequired && !session.expired() {
+			planeErr = err
+			break
+		}
+		ended[session.token.Digest()] = true
+	}
+	err = s.plane.update(context.WithoutCancel(ctx), "plane.json", &s.plane.rec, func() error {
+		left, err := s.sessionsIn(retiredFile)
+		if err != nil {
+			return err
+		}
+		return s.writeRetired(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
+	})
+	return cmp.Or(planeErr, err)
+}
+
+// unusedSessions returns the sessions that EndSessions ends.
+func (s Login) unusedSessions() ([]retiredSession, error) {
+	all, err := s.sessionsIn(retiredFile)
+	if err != nil {
+		return nil, err
+	}
+	for _, other := range s.plane.otherLogins() {
+		for _, name := range []string{"session", retiredFile} {
+			more, err := other.Login().sessionsIn(name)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, slices.DeleteFunc(more, retiredSession.expired)...)
+		}
+	}
+	current, err := s.sessionsIn("session")
+	for _, c := range current {
+		all = slices.DeleteFunc(all, func(session retiredSession) bool { return session.token.Digest() == c.token.Digest() })
+	}
+	return all, err
+}

@@ -1,0 +1,204 @@
+package localstate
+
+import (
+	"context"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// The team's machines become ordinary links, so that every command and the mux use them. applyMachines compares three
+// things: the team's entry, the entry as it was last applied, and the local link. A link that the person has made stays
+// until the team's link changes. A local change that is not saved yet always stays.
+//
+// The links are written before the record of what was applied. After a crash in between, a link of the team counts as
+// the person's own, which is harmless.
+
+// sharedMachine is a team's entry as it was last applied.
+type sharedMachine struct {
+	Name    string        `json:"name,omitempty"`
+	Address string        `json:"address,omitempty"`
+	Link    *teamdir.Link `json:"link,omitempty"`
+	// Only a team with a chain has keys and labels.
+	JoinAddress string            `json:"join_address,omitempty"`
+	JoinKey     machinekey.Public `json:"join_key,omitempty"`
+	Labels      map[string]string `json:"labels,omitempty"`
+	Key         machinekey.Public `json:"key,omitempty"`
+	KeySince    time.Time         `json:"key_since,omitzero"` // when this computer has first seen Key
+	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
+	Imported []string `json:"imported,omitempty"`
+	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
+	Personal []string `json:"personal,omitempty"`
+}
+
+// TeamMachines returns the accepted entries of a team, with the deleted ones.
+func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err error) {
+	state, err := d.TeamState(v.List.Team)
+	if err != nil {
+		return nil, err
+	}
+	err = durable.ReadJSON(filepath.Join(state, TeamFile(v, TeamMachinesFile)), &machines)
+	return machines, err
+}
+
+// sharedMachines returns the applied entries by ID. The caller must not change them.
+func (s Entries) sharedMachines() (map[string]sharedMachine, error) {
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	if s.plane.team.shared != nil {
+		return s.plane.team.shared, nil
+	}
+	shared := map[string]sharedMachine{}
+	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &shared); err != nil {
+		return nil, err
+	}
+	s.plane.team.shared = shared
+	return shared, nil
+}
+
+// application is one run of applyMachines.
+type application struct {
+	choice  TeamChoice
+	unsaved map[string]bool // the machines with a local change that the team does not have yet
+	before  map[string]sharedMachine
+	after   map[string]sharedMachine
+}
+
+func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines []teamdir.Machine) error {
+	a := application{choice: choice, unsaved: map[string]bool{}, before: map[string]sharedMachine{}, after: map[string]sharedMachine{}}
+	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &a.before); err != nil {
+		return err
+	}
+	changes, err := s.plane.Changes().All()
+	if err != nil {
+		return err
+	}
+	for _, change := range changes {
+		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAddress, ChangeKey, ChangeLabel}, change.Kind)
+	}
+	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
+		return err
+	}
+	for _, m := range machines {
+		if err := s.applyAddress(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
+			return err
+		}
+		if err := s.applyKey(m, a.before[m.ID]); err != nil {
+			return err
+		}
+	}
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	s.plane.team.shared = nil
+	s.plane.team.byName = nil
+	return writeJSON(s.plane.file(teamSharedFile), a.after)
+}
+
+func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machine) {
+	for _, m := range machines {
+		if m.Deleted {
+			delete(links, m.ID)
+			continue
+		}
+		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared.JoinAddress = m.JoinAddress
+		shared.JoinKey = m.JoinKey
+		shared.KeySince = a.before[m.ID].KeySince
+		if m.Key != a.before[m.ID].Key {
+			shared.KeySince = time.Now().Truncate(time.Millisecond)
+		}
+		if local, linked := links[m.ID]; linked {
+			shared.Personal = local.SSHArgs
+		}
+		shared.Imported = a.applyLink(links, m, shared.Personal)
+		a.after[m.ID] = shared
+	}
+	for id, was := range a.before {
+		_, stays := a.after[id]
+		if !stays && slices.Equal(links[id].Destination(), was.Imported) {
+			delete(links, id) // its signer has left, or the person has left the team
+		}
+	}
+}
+
+// applyLink brings one local link up to date, and returns the new value of sharedMachine.Imported.
+func (a *application) applyLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
+	was := a.before[m.ID]
+	local, linked := links[m.ID]
+	if a.unsaved[m.ID] {
+		return was.Imported
+	}
+	own := linked && !slices.Equal(local.Destination(), was.Imported)
+	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
+	if own && !moved {
+		if m.Name != "" {
+			local.Name = m.Name
+		}
+		links[m.ID] = local
+		return nil
+	}
+	if m.Link == nil || !a.choice.allows(m.Link) {
+		delete(links, m.ID)
+		return nil
+	}
+	host, flags := m.Link.Destination()
+	if len(a.choice.SSHArgs) > 0 {
+		personal = a.choice.SSHArgs
+	}
+	kept, _ := sshconfig.FlagsOf(personal) // fleet has written them
+	flags.ConfigFile = kept.ConfigFile
+	flags.Identities = kept.Identities
+	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
+		DataDir: m.Link.DataDir, Runtime: m.Link.RuntimeDir, Scope: m.Link.Scope, Manager: m.Link.Manager}
+	if slices.Equal(link.Destination(), local.Destination()) {
+		link.Last, link.At = local.Last, local.At
+	}
+	links[m.ID] = link
+	return link.Destination()
+}
+
+// allows reports whether a link needs no confirmation, or has the person's.
+func (choice TeamChoice) allows(l *teamdir.Link) bool {
+	return l.Choices() == "" || slices.Contains(choice.Allowed, l.Choices())
+}
+
+// applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.
+func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool) error {
+	path := s.plane.file(addressDir, m.ID)
+	if unsaved || !Exists(path) {
+		return nil
+	}
+	if m.Deleted {
+		return durable.Remove(path)
+	}
+	var local Address
+	if err := durable.ReadJSON(path, &local); err != nil {
+		return err
+	}
+	changed := local
+	if m.Name != "" && local.Name != "" {
+		changed.Name = m.Name
+	}
+	if was.Address != "" && m.Address != "" && was.Address != m.Address {
+		changed.Value = m.Address
+	}
+	if changed == local {
+		return nil
+	}
+	return s.plane.Machines().writeAddress(m.ID, changed)
+}
+
+// applyKey keeps a local key from hiding a change of the team's. MachineKey reads the team's by itself.
+func (s Entries) applyKey(m teamdir.Machine, was sharedMachine) error {
+	path := s.plane.file(keyDir, m.ID)
+	if m.Key == was.Key && !m.Deleted || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
+		return nil
+	}
+	return durable.Remove(path)
+}

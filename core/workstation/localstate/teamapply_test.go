@@ -1,0 +1,118 @@
+package localstate
+
+import (
+	"slices"
+	"testing"
+
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+const teamMachineID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
+
+type planeWithTeam struct {
+	*Plane
+	t *testing.T
+}
+
+func newPlaneWithTeam(t *testing.T) planeWithTeam {
+	p := planeWithTeam{&Plane{dir: t.TempDir()}, t}
+	if err := writeJSON(p.file(teamChoiceFile), TeamChoice{}); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func entryAt(host string) teamdir.Machine {
+	return teamdir.Machine{ID: teamMachineID, Name: "web", Address: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops",
+		DataDir: "/var/lib/fleet-agent/ops", RuntimeDir: "/run/fleet-agent/ops", Manager: "systemd"}}
+}
+
+// wantAfter applies the entries, and compares the destination of the link. An empty "want" means no link.
+func (p planeWithTeam) wantAfter(entries []teamdir.Machine, want ...string) {
+	p.t.Helper()
+	if err := p.Entries().applyMachines(p.t.Context(), TeamChoice{}, entries); err != nil {
+		p.t.Fatal(err)
+	}
+	links, err := p.Links().All()
+	var got []string
+	for _, l := range links {
+		got = l.Destination()
+	}
+	if err != nil || !slices.Equal(got, want) {
+		p.t.Errorf("want the link %q, got %q: %v", want, got, err)
+	}
+}
+
+func (p planeWithTeam) link(host string, args ...string) {
+	if err := p.Links().Save(p.t.Context(), Link{Machine: teamMachineID, Host: host, SSHArgs: args}); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func TestOwnLinkStaysUntilTeamsLinkChanges(t *testing.T) {
+	p := newPlaneWithTeam(t)
+	p.link("my-alias", "-i", "/my/key", "-p", "2222")
+	p.wantAfter([]teamdir.Machine{entryAt("a")}, "my-alias", "-i", "/my/key", "-p", "2222")
+	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222") // the link is not saved yet
+	p.Changes().Drop(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
+	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222")
+	p.wantAfter([]teamdir.Machine{entryAt("c")}, "ops@c", "-i", "/my/key")
+}
+
+func TestTeamsLinkAndAddressGoWithTheirEntry(t *testing.T) {
+	for name, last := range map[string][]teamdir.Machine{"deleted": {{ID: teamMachineID, Deleted: true}}, "dropped": nil} {
+		p := newPlaneWithTeam(t)
+		p.wantAfter([]teamdir.Machine{entryAt("a")}, "ops@a")
+		if a, _ := p.Machines().Address(teamMachineID); a.Value != "of-the-team" || a.Name != "web" {
+			t.Errorf("the team's address is not used: %+v", a)
+		}
+		p.wantAfter(last)
+		if a, _ := p.Machines().Address(teamMachineID); a.Value != "" {
+			t.Errorf("%s: the address stays: %+v", name, a)
+		}
+	}
+}
+
+func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
+	p := newPlaneWithTeam(t)
+	entry := entryAt("a")
+	entry.Link.ProxyCommand = "relay 100%"
+	choice := TeamChoice{Allowed: []string{"relay 100%"}}
+	if err := p.Entries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+		t.Fatal(err)
+	}
+	if links, _ := p.Links().All(); len(links) != 1 || !slices.Equal(links[0].SSHArgs, []string{"-o", "ProxyCommand=relay 100%%"}) {
+		t.Errorf("the confirmed command is not used: %+v", links)
+	}
+	entry.Link.ProxyCommand = "something else"
+	if err := p.Entries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+		t.Fatal(err)
+	}
+	if links, _ := p.Links().All(); len(links) != 0 {
+		t.Errorf("an unconfirmed command is used: %+v", links)
+	}
+}
+
+func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
+	p := newPlaneWithTeam(t)
+	entry := entryAt("a")
+	entry.Link.Transport = "socks5"
+	entry.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
+	p.wantAfter([]teamdir.Machine{entry})
+
+	choice := TeamChoice{Allowed: []string{entry.Link.Program()}}
+	if err := p.Entries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"--transport", "socks5", "--transport-option", "proxy=gate:1080"}
+	if links, _ := p.Links().All(); len(links) != 1 || !slices.Equal(links[0].SSHArgs, want) {
+		t.Errorf("the confirmed transport is not used: %+v", links)
+	}
+	entry.Link.TransportOptions["password-file"] = "/etc/secret"
+	if err := p.Entries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+		t.Fatal(err)
+	}
+	if links, _ := p.Links().All(); len(links) != 0 {
+		t.Errorf("an unconfirmed option is used: %+v", links)
+	}
+}

@@ -1,0 +1,164 @@
+package localstate
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Changes has the local changes that the team's directory lacks.
+type Changes struct{ plane *Plane }
+
+// Changes returns that part of the plane's state.
+func (p *Plane) Changes() Changes { return Changes{p} }
+
+// TeamChange is a local change that the team's directory does not have yet. Saving it needs a signature, which can
+// fail. A command therefore notes the change first, and fleet team save removes the note after it has written the entry.
+type TeamChange struct {
+	Kind    string            `json:"kind"`
+	Subject string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
+	Name    string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
+	On      bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
+	Value   string            `json:"value,omitempty"`   // for ChangeLabel; the address, for ChangeJoin
+	Key     machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
+}
+
+// Values of TeamChange.Kind.
+const (
+	ChangeLink    = "link"
+	ChangeAddress = "address"
+	ChangeName    = "name"
+	ChangeDeleted = "deleted"
+	ChangePin     = "pin"
+	ChangePlane   = "plane"
+	ChangeDepot   = "depot"
+	ChangeLogins  = "logins"
+	ChangeKey     = "key"   // only in a team with a chain
+	ChangeLabel   = "label" // likewise
+	ChangeJoin    = "join"  // likewise; the one-time keys of an admission
+)
+
+func (c TeamChange) file() string {
+	subject := c.Subject
+	if c.Kind == ChangeLabel {
+		subject += " " + c.Name
+	}
+	sum := sha256.Sum256([]byte(subject))
+	return c.Kind + "-" + hex.EncodeToString(sum[:16])
+}
+
+// Note notes changes. It does nothing if the plane has no team.
+func (s Changes) Note(changes ...TeamChange) error {
+	if len(changes) == 0 || !Exists(s.plane.file(teamChoiceFile)) {
+		return nil
+	}
+	dir, err := s.plane.subdir(teamPendingDir)
+	if err != nil {
+		return err
+	}
+	for _, change := range changes {
+		if err := writeJSON(filepath.Join(dir, change.file()), change); err != nil {
+			return err
+		}
+	}
+	if s.plane.team.view != nil && s.plane.team.changed != nil {
+		s.plane.team.changed.Store(s.plane)
+	}
+	return nil
+}
+
+// noteForChainedTeam notes changes that only a team with a chain of lists can hold.
+func (s Changes) noteForChainedTeam(changes ...TeamChange) error {
+	if !Exists(s.plane.file(teamChainedFile)) {
+		return nil
+	}
+	return s.Note(changes...)
+}
+
+func (s Changes) noteMachines(kind string, ids []string) error {
+	changes := make([]TeamChange, len(ids))
+	for i, id := range ids {
+		changes[i] = TeamChange{Kind: kind, Subject: id}
+	}
+	return s.Note(changes...)
+}
+
+// All returns the noted changes, sorted by kind.
+func (s Changes) All() ([]TeamChange, error) {
+	entries, err := os.ReadDir(s.plane.file(teamPendingDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cannot read state: %w", err)
+	}
+	var changes []TeamChange
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), ".") {
+			continue // it is being written
+		}
+		var change TeamChange
+		if err := durable.ReadJSON(s.plane.file(teamPendingDir, e.Name()), &change); err != nil {
+			return nil, err
+		}
+		if change.Kind != "" { // another command may just have saved it
+			changes = append(changes, change)
+		}
+	}
+	return changes, nil
+}
+
+// Has reports whether a change is noted.
+func (s Changes) Has(change TeamChange) bool {
+	return Exists(s.plane.file(teamPendingDir, change.file()))
+}
+
+// Drop removes notes, because the changes are saved or are not meant for the team.
+func (s Changes) Drop(changes ...TeamChange) error {
+	for _, change := range changes {
+		err := os.Remove(s.plane.file(teamPendingDir, change.file()))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("cannot write state: %w", err)
+		}
+	}
+	return nil
+}
+
+// Unshared returns the changes that would give the team the links, addresses and keys that only this computer has.
+func (s Changes) Unshared() ([]TeamChange, error) {
+	shared, err := s.plane.Entries().sharedMachines()
+	if err != nil {
+		return nil, err
+	}
+	links, err := s.plane.Links().All()
+	if err != nil {
+		return nil, err
+	}
+	var changes []TeamChange
+	for _, l := range links {
+		if shared[l.Machine].Link == nil {
+			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.Machine})
+		}
+	}
+	for _, id := range s.plane.machinesIn(addressDir) {
+		if shared[id].Address == "" {
+			changes = append(changes, TeamChange{Kind: ChangeAddress, Subject: id})
+		}
+	}
+	for _, id := range s.plane.machinesIn(keyDir) {
+		if shared[id].Key == "" && Exists(s.plane.file(teamChainedFile)) {
+			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
+		}
+	}
+	return changes, nil
+}
+
+// NoteName notes for the team that a person has given a machine this name, or has confirmed it.
+func (s Changes) NoteName(machine, name string) error {
+	return s.Note(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
+}

@@ -1,0 +1,107 @@
+package localstate
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// PullStep is phrase.PullHint as a step.
+var PullStep = remedy.Fix(phrase.PullHint)
+
+// CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later
+// list than the depot has brought. The caller must then sign no version, and no colleague's work.
+func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
+	if !s.plane.Membership().FollowsDepot() {
+		return nil
+	}
+	return s.CheckLatestOfTeam(ctx, client, nil)
+}
+
+// CheckLatest returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
+// That list may have removed somebody who has the team's key, so the caller must seal nothing for the team (R46). It skips
+// a party that is unreachable. d can be nil.
+func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
+	inForce, err := s.InForce()
+	if inForce == nil {
+		return err
+	}
+	v := s.plane.Team()
+	var atDepot depot.TeamState
+	var asking sync.WaitGroup
+	if builtIn, is := d.BuiltIn(); is {
+		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.List.Team) })
+	}
+	reports, _ := client.SignersAhead(ctx, machines, v.List.Number)
+	asking.Wait()
+	if s.lacksList(inForce, atDepot.List) {
+		return s.laterListAt("the depot")
+	}
+	for _, id := range machines {
+		if s.HasUnknown(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
+			entry, _ := s.plane.Entries().Get(id) // HasUnknown has read it
+			f := s.laterListAt(cmp.Or(entry.Name, id))
+			return f.AddSteps(remedy.Remove("if the machine has invented the list, run", "delete", id).
+				Destroying("the machine's labels, its waiting orders and its access"))
+		}
+	}
+	return ctx.Err()
+}
+
+// HasUnknown reports whether a machine of the team has confirmed a list that this computer lacks, whatever its number.
+func (s Lists) HasUnknown(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
+	v := s.plane.Team()
+	onMachine := report.Team
+	if onMachine == nil || onMachine.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.List) {
+		return false
+	}
+	entry, _ := s.plane.Entries().Get(machine)
+	return entry.ID != "" && s.hasSignedList(machine, report) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
+}
+
+func (s Lists) lacksList(inForce *teamlist.InForce, digest string) bool {
+	chain := s.plane.Team().Chain
+	list := teamlist.Digest(digest)
+	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
+	return list.Valid() && list != chain.Pin && !inForce.Has(list) && !isSide
+}
+
+// CheckLatestOfTeam is CheckLatest for all machines of the team.
+func (s Lists) CheckLatestOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
+	shared, err := s.plane.Entries().sharedMachines()
+	if err != nil {
+		return err
+	}
+	return s.CheckLatest(ctx, client, d, slices.Sorted(maps.Keys(shared)))
+}
+
+// hasSignedList reports whether a report is proven to be the machine's. Without a known key, the plane could have made it.
+func (s Lists) hasSignedList(machine string, report wire.MachineSigners) bool {
+	key, err := s.plane.Machines().Key(machine)
+	return err == nil && key != "" && s.Confirmed(machine, report) != nil
+}
+
+func (s Lists) laterListAt(party string) *fault.Error {
+	ifLost := []remedy.Step{
+		remedy.Fix("if a restore has lost that list, an administrator runs", "login", "--invite-file", "fleet.invite"),
+		remedy.Fix("otherwise, to fetch it without the new team key of a removal", "team", "merge"),
+		remedy.Look("fleet team sync --take-over replaces only another side of a fork, never a successor of your list"),
+	}
+	if s.plane.Membership().FollowsDepot() {
+		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
+			WithSteps(remedy.Fix("to store it", "team", "status").By("the administrator who has changed the list")).AddSteps(ifLost...)
+	}
+	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
+		WithSteps(PullStep).AddSteps(ifLost...)
+}

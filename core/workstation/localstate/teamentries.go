@@ -1,0 +1,95 @@
+package localstate
+
+import (
+	"maps"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/text/naming"
+)
+
+// Entries has the team's signed entries about machines.
+type Entries struct{ plane *Plane }
+
+// Entries returns that part of the plane's state.
+func (p *Plane) Entries() Entries { return Entries{p} }
+
+// TeamEntry is what the team's members have signed about a machine's name and labels. Nobody may change the labels.
+type TeamEntry struct {
+	ID, Name string
+	Labels   map[string]string
+}
+
+// All returns the machines of the team, in no sequence.
+func (s Entries) All() ([]TeamEntry, error) {
+	shared, err := s.sharedMachines()
+	entries := make([]TeamEntry, 0, len(shared))
+	for id, m := range shared {
+		entries = append(entries, TeamEntry{id, m.Name, m.Labels})
+	}
+	return entries, err
+}
+
+// Get returns one machine of the team. It is empty if the team does not have the machine.
+func (s Entries) Get(machine string) (TeamEntry, error) {
+	shared, err := s.sharedMachines()
+	m, has := shared[machine]
+	if !has {
+		return TeamEntry{}, err
+	}
+	return TeamEntry{machine, m.Name, m.Labels}, err
+}
+
+// HasOwnName reports whether the machine has chosen its name, and no person has confirmed it.
+func (e TeamEntry) HasOwnName() bool { return e.Labels[naming.UnconfirmedLabel] == naming.OwnName }
+
+// GivenLabels returns the labels that people have set, and that the plane should have too.
+func (e TeamEntry) GivenLabels() map[string]string {
+	if !e.HasOwnName() {
+		return e.Labels
+	}
+	labels := maps.Clone(e.Labels)
+	delete(labels, naming.UnconfirmedLabel)
+	return labels
+}
+
+// CodeNameTaken means that another machine has the name.
+const CodeNameTaken = "name_taken"
+
+// CheckNameIsFree returns an error if the team has another machine with this name. It skips a machine that this computer
+// is renaming or deleting.
+func (s Entries) CheckNameIsFree(machine, name string) error {
+	shared, err := s.sharedMachines()
+	if err != nil {
+		return err
+	}
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	if s.plane.team.byName == nil {
+		s.plane.team.byName = map[string][]string{}
+		for id, m := range shared {
+			s.plane.team.byName[m.Name] = append(s.plane.team.byName[m.Name], id)
+		}
+	}
+	for _, id := range s.plane.team.byName[name] {
+		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+			return fault.New(fault.Refused, CodeNameTaken, "the team's machine %s has the name %s", id, name).
+				WithSteps(remedy.Remove("names in a team are unique, so choose another one; if that machine no longer exists, run", "delete", id).
+					Destroying("the machine's labels, its waiting orders and its access"))
+		}
+	}
+	return nil
+}
+
+// SignedLabels returns the labels in the team's entries, by machine ID. It omits the machines that have none. The caller
+// must not change the labels.
+func (s Entries) SignedLabels() (map[string]map[string]string, error) {
+	shared, err := s.sharedMachines()
+	labels := map[string]map[string]string{}
+	for id, m := range shared {
+		if given := (TeamEntry{Labels: m.Labels}).GivenLabels(); len(given) > 0 {
+			labels[id] = given
+		}
+	}
+	return labels, err
+}

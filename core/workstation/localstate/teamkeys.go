@@ -1,0 +1,97 @@
+package localstate
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+const maxKeysFile = 1 << 20 // bytes
+
+// TeamKeys returns a team's present and earlier private keys that this computer has. v can be nil.
+func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
+	if !v.Mode().HasChain() {
+		return nil, nil
+	}
+	state, err := d.TeamState(v.List.Team)
+	if err != nil {
+		return nil, err
+	}
+	file := filepath.Join(state, teamKeysFile)
+	text, err := durable.ReadPrivate(file, maxKeysFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cannot read state: %w", err)
+	}
+	for line := range strings.FieldsSeq(string(text)) {
+		if private, err := depot.ParseKey(secret.Of(line)); err == nil { // the directory has a damaged one again
+			teamKeys = append(teamKeys, private)
+		}
+	}
+	return teamKeys, nil
+}
+
+// KeepTeamKeys stores the private keys that a directory has for this computer. The caller holds the lock of the team's state.
+func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
+	known, err := d.TeamKeys(&a.View)
+	if err != nil {
+		return err
+	}
+	computer, err := d.DepotKey()
+	if err != nil {
+		return err
+	}
+	teamKeys := a.OpenTeamKeys(computer, known)
+	if len(teamKeys) == len(known) {
+		return nil
+	}
+	state, err := d.TeamState(a.View.List.Team)
+	if err != nil {
+		return err
+	}
+	var text []byte
+	for _, private := range teamKeys {
+		text = fmt.Appendln(text, private.Secret().Reveal())
+	}
+	return durable.WriteFile(filepath.Join(state, teamKeysFile), text, 0o600)
+}
+
+// TeamKeyAdvice says how this computer gets the team's present private key. It is empty if the computer has it,
+// or if the team has no key.
+func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
+	teamKeys, _ := d.TeamKeys(v) // a computer that cannot read them lacks them
+	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
+		return ""
+	}
+	if v.Mode().InDepot() {
+		return "this computer lacks the team's key, which opens releases, images and earlier output; a limited key never gets it; a full member runs fleet team save, and gets it with a colleague's next command"
+	}
+	own, err := d.DepotKey()
+	if err != nil || !slices.Contains(v.Readers(), own.Reader()) {
+		return "this computer is not in the team's directory, so it lacks the team's key; as a full member, run fleet team save, and push"
+	}
+	var holders []string
+	for _, person := range v.People {
+		hasKey := func(computer string) bool {
+			return computer != own.Reader() && !slices.Contains(v.Chain.Unsealed, computer)
+		}
+		if slices.ContainsFunc(person.Readers, hasKey) {
+			holders = append(holders, person.Name)
+		}
+	}
+	if len(holders) == 0 {
+		holders = []string{v.SignerName(v.ListSigner)}
+	}
+	save := "fleet team save"
+	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // its file is spoiled
+		save += " --all"
+	}
+	return fmt.Sprintf("this computer lacks the team's key, which opens releases, images and earlier output; push, and ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)
+}

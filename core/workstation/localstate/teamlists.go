@@ -1,0 +1,100 @@
+package localstate
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// Lists has the team's lists of members, and compares them with those of machines and the depot.
+type Lists struct{ plane *Plane }
+
+// Lists returns that part of the plane's state.
+func (p *Plane) Lists() Lists { return Lists{p} }
+
+// Files in the state of a team with a chain.
+const (
+	TeamGivenFile = "chain-given" // the teamlist.Update that this computer gives to machines and to the depot
+	teamKeysFile  = "chain-keys"  // the team's private keys, one on each line
+)
+
+// maxGiven leaves a team at teamlist.MaxTeamBytes room for the removal of all its keys.
+const maxGiven = 256 << 20 // bytes
+
+// InForce returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
+// have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
+func (s Lists) InForce() (*teamlist.InForce, error) {
+	v := s.plane.Team()
+	if !v.Mode().HasChain() {
+		return nil, nil
+	}
+	if v.Chain.Withheld {
+		return nil, TeamUndecided(v)
+	}
+	s.plane.team.mu.Lock()
+	defer s.plane.team.mu.Unlock()
+	if s.plane.team.inForce != nil {
+		return s.plane.team.inForce, nil
+	}
+	file := filepath.Join(s.plane.team.state, TeamGivenFile)
+	text, err := durable.ReadPrivate(file, maxGiven)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read state: %w", err)
+	}
+	if s.plane.team.inForce, err = teamlist.Load(text); err != nil {
+		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
+	}
+	return s.plane.team.inForce, nil
+}
+
+// Deliverable is InForce without the additions that still wait for the team's depot. Machines get only these lists.
+func (s Lists) Deliverable() (*teamlist.InForce, error) {
+	inForce, err := s.InForce()
+	if err != nil || !s.plane.Team().Mode().InDepot() {
+		return inForce, err
+	}
+	return teamdir.Outbox(filepath.Join(s.plane.team.state, TeamOutboxDir)).Deliverable(inForce), nil
+}
+
+// ForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
+func (s Lists) ForMachines() (*signerfile.TeamList, error) {
+	inForce, err := s.Deliverable()
+	if err != nil || s.plane.Team() == nil {
+		return nil, err
+	}
+	return new(s.Flatten(inForce)), nil
+}
+
+// Flatten returns a result of InForce or Deliverable in the form that ForMachines has. The plane must have a team.
+func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
+	v := s.plane.Team()
+	if inForce == nil {
+		return teamdir.ForMachines(v)
+	}
+	list := inForce.Flat(inForce.ForNewParty())
+	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
+	return list
+}
+
+// TeamUndecided returns the error for a checkout that lacks the accepted list, or has a fork. It says how to go on.
+func TeamUndecided(v *teamdir.View) error {
+	if !v.Behind {
+		return fault.New(fault.Refused, "team_forked", "the lists of members in %s have a fork", v.Dir).
+			WithSteps(
+				remedy.Look("to see the sides", "team", "status"),
+				remedy.Fix("an administrator of both joins them with", "team", "merge"),
+			)
+	}
+	return fault.New(fault.Refused, "team_list_older", "%s does not have list %d, which this computer has accepted", v.Dir, v.List.Number).
+		WithSteps(
+			remedy.Fix("if your checkout is old, pull"),
+			remedy.Fix("if somebody has reverted the list, run", "team", "save", "--all"),
+			remedy.Fix("if the team has rejected the list, run fleet team forget, and then", "team", "use", v.Dir, "--team-pin", "PIN").WithPlaceholder(),
+		)
+}

@@ -1,0 +1,49 @@
+package localstate
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
+	p := &Plane{dir: t.TempDir()}
+	machine := wire.NewMachineID()
+	own, _ := machinekey.Derive(secret.Of("seed"), "one")
+	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	if err := p.Machines().KeepKey(machine, own.Public()); err != nil {
+		t.Fatal(err)
+	}
+	report := func(key *machinekey.Key) wire.MachineSigners {
+		s := wire.MachineSigners{Incomplete: true, Signers: []wire.ReportedSigner{{Fingerprint: "a", Kind: wire.SignerFull}, {Fingerprint: "b"}},
+			Team: &wire.TeamReport{List: "old", Logins: []string{"c"}}}
+		signature, err := key.Sign(machinekey.Signers, machine, s.Statement())
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Team.Signature = signature
+		return s
+	}
+	if p.Lists().Confirmed(machine, report(own)) == nil {
+		t.Fatal("the machine's own report confirms nothing")
+	}
+	if !p.Lists().hasSignedList(machine, report(own)) || p.Lists().hasSignedList(wire.NewMachineID(), report(own)) {
+		t.Error("a report must count as signed exactly if the machine's key is known")
+	}
+	for name, alter := range map[string]func(*wire.MachineSigners){
+		"another key":     func(s *wire.MachineSigners) { *s = report(other) },
+		"no signature":    func(s *wire.MachineSigners) { s.Team.Signature = nil },
+		"another list":    func(s *wire.MachineSigners) { s.Team.List = "new" },
+		"a hidden signer": func(s *wire.MachineSigners) { s.Signers = s.Signers[:1] },
+		"another kind":    func(s *wire.MachineSigners) { s.Signers[0].Kind = wire.SignerLimited },
+		"a hidden login":  func(s *wire.MachineSigners) { s.Team.Logins = nil },
+		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
+	} {
+		s := report(own)
+		if alter(&s); p.Lists().Confirmed(machine, s) != nil {
+			t.Errorf("a report with %s counts", name)
+		}
+	}
+}

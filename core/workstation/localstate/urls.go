@@ -1,0 +1,73 @@
+package localstate
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// URLs lists the plane URLs that the person has typed or signed on this computer. fleet cannot rely on the
+// plane's own list, because a compromised plane could claim another plane's URLs. The data has its own file,
+// urls.json, because older versions of fleet reject unknown fields in plane.json.
+type URLs struct {
+	Known []string `json:"known"`
+	// To is the target of the person's most recent URL rotation, or "" if there was none.
+	To string `json:"to,omitempty"`
+}
+
+// URLs returns every URL that the person has typed, signed or logged in to for this plane, including p.URL().
+func (p *Plane) URLs() (URLs, error) {
+	var u URLs
+	err := durable.ReadJSON(p.file("urls.json"), &u)
+	u = u.with(p.URL())
+	for _, other := range p.otherLogins() {
+		u = u.with(other.URL())
+	}
+	return u, err
+}
+
+// otherLogins returns the logins that are stored under this plane's other URLs, for example from before the
+// plane moved. Each plane creates its own root certificate, so logins that share a root belong to the same
+// plane. For a plane with a publicly trusted certificate, otherLogins returns nil.
+func (p *Plane) otherLogins() (all []*Plane) {
+	if p.RootsPEM() == planeclient.SystemRoots || p.noState != nil {
+		return nil
+	}
+	dirs, _ := filepath.Glob(filepath.Join(filepath.Dir(p.dir), "*"))
+	for _, dir := range dirs {
+		other := &Plane{dir: dir}
+		if err := durable.ReadJSON(other.file("plane.json"), &other.rec); err != nil || other.URL() == "" || dir == p.dir {
+			continue
+		}
+		if planeclient.HasRoot(p.RootsPEM(), other.RootsPEM()) {
+			all = append(all, other)
+		}
+	}
+	return all
+}
+
+// KeepURLs records plane URLs that the person has typed or signed. If "to" is not empty, it is also recorded
+// as the target of the current URL rotation.
+func (p *Plane) KeepURLs(ctx context.Context, to string, known ...string) error {
+	var u URLs
+	return p.update(ctx, "urls.json", &u, func() error {
+		u = u.with(known...)
+		if to != "" {
+			u = u.with(to)
+			u.To = to
+		}
+		return nil
+	})
+}
+
+func (u URLs) with(urls ...string) URLs {
+	for _, url := range urls {
+		if !slices.Contains(u.Known, url) {
+			u.Known = append(u.Known, url)
+		}
+	}
+	return u
+}

@@ -1,5 +1,0 @@
-package operator
-
-import "fleet.example/fleet/contrib/test/programs"
-
-func init() { programs.IgnoreInstalled() }

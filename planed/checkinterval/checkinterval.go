@@ -1,0 +1,137 @@
+// Package checkinterval adapts the check interval to the size of the fleet, and keeps the presence of machines correct
+// while the interval changes (R9, R19). The presence limit is how long a machine can be silent before it is
+// considered absent.
+//
+// The invariant: a machine that checks as often as the plane asks never becomes absent, and only a check
+// makes an absent machine present. These events could break the invariant:
+//
+//   - The interval shrinks while machines are still waiting out the old one. The plane therefore records each
+//     interval before sending it, and derives the presence limit from the longest recorded interval. Once no
+//     replica sends an interval any more, it stays recorded until its presence limit has passed.
+//   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.Lapsed.
+//   - An overloaded plane refuses checks, often before it knows who sent them. A refusal is therefore treated
+//     as an outage that affects all present machines. See machine.Pace.Spared.
+//   - The plane restarts, or replicas have different settings. The record of intervals is therefore durable
+//     and shared between replicas.
+//   - The record cannot be written. The plane then uses its copy in memory, and the interval does not grow.
+//
+// The package must not know about HTTP or any particular store implementation.
+package checkinterval
+
+import (
+	"context"
+	"encoding/json"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/planed/machine"
+)
+
+// DefaultRate is the default target, in checks per second.
+const DefaultRate = 1000
+
+// stepFor is the timeout for updating the stored record.
+const stepFor = 5 * time.Second
+
+// Fleet is what a Pacer needs from the store.
+type Fleet interface {
+	CountMachines() int
+	Epoch() machine.Epoch
+}
+
+// Update atomically replaces the stored record with the callback's result. The record is initially empty.
+// Update may run the callback several times, and may skip the write if nothing changed.
+type Update func(ctx context.Context, change func(old []byte) ([]byte, error)) error
+
+// Pacer computes the check interval and publishes it in Policy.Live.
+type Pacer struct {
+	Policy machine.Policy
+	Rate   int           // target checks per second across all replicas; 0 disables growth
+	Most   time.Duration // upper limit for the growth of the interval
+	Fleet  Fleet
+	Update Update
+	Now    func() time.Time
+	Log    hclog.Logger
+
+	refused atomic.Bool
+	last    record    // the record as of the last call to Step
+	unsaved bool      // the last step could not update the stored record
+	owed    bool      // the plane has rejected a check, but has not saved that fact yet
+	stepped time.Time // when Step last ran
+}
+
+// Refused records that the plane rejected a machine's request because of overload. It is safe for concurrent
+// use.
+func (p *Pacer) Refused() { p.refused.Store(true) }
+
+// wanted returns the check interval for n machines. The interval grows in multiples of Policy.MinGap, so that
+// it does not change with every new machine.
+func (p *Pacer) wanted(n int) time.Duration {
+	if p.Rate == 0 || float64(n) <= float64(p.Rate)*p.Policy.Interval.Seconds() {
+		return p.Policy.Interval
+	}
+	floor := p.Policy.MinGap()
+	steps := math.Ceil(float64(n) / float64(p.Rate) / floor.Seconds())
+	return max(p.Policy.Interval, min(p.Most, time.Duration(steps)*floor))
+}
+
+// Run calls Step repeatedly until ctx ends.
+func (p *Pacer) Run(ctx context.Context) {
+	t := time.NewTicker(max(p.Policy.MinGap()/4, 50*time.Millisecond))
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+			p.Step(ctx)
+		}
+	}
+}
+
+// Step recomputes the check interval, saves it and publishes it in Policy.Live. Call it once before the plane
+// starts serving requests.
+func (p *Pacer) Step(ctx context.Context) {
+	limited, cancel := context.WithTimeout(ctx, stepFor)
+	defer cancel()
+	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
+	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
+	// While the database is unreachable, the store reports an ongoing outage: its epoch always opens at the current
+	// time. That keeps this replica from marking machines absent. Return early, so that the outage is not saved in
+	// the shared record, because other replicas may have kept serving.
+	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
+		return
+	}
+	if f.refused = p.refused.Swap(false); f.refused { // publish the refusal now, because saving can be slow
+		p.Policy.Live.Store(p.last.after(f).pace(was))
+	}
+	f.interval, p.stepped, p.owed = p.wanted(n), now, p.owed || f.refused
+	known, next := p.last, record{}
+	err := p.Update(limited, func(old []byte) ([]byte, error) {
+		if stored, ok := parse(old); ok {
+			known = stored
+		}
+		f := f
+		f.refused = p.owed
+		next = known.after(f)
+		return json.Marshal(next)
+	})
+	if err != nil {
+		if !p.unsaved && ctx.Err() == nil {
+			p.Log.Warn("cannot lengthen the check interval, because it cannot be saved", "error", err.Error())
+		}
+		if p.unsaved {
+			known = p.last
+		}
+		f.interval = max(p.Policy.Interval, min(f.interval, known.longest()))
+		next = known.after(f)
+	}
+	p.last, p.unsaved, p.owed = next, err != nil, p.owed && err != nil
+	p.Policy.Live.Store(next.pace(f.interval))
+	if f.interval != was {
+		p.Log.Info("the check interval has changed", "interval", f.interval.String(), "machines", n)
+	}
+}

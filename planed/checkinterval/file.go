@@ -1,0 +1,26 @@
+package checkinterval
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// File returns an Update that stores the Pacer's state in a file. No other process may write that file.
+func File(path string) Update {
+	return func(_ context.Context, change func([]byte) ([]byte, error)) error {
+		old, err := textfile.ReadFile(path, maxRecord)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		next, err := change(old)
+		if err != nil || bytes.Equal(old, next) {
+			return err
+		}
+		return durable.WriteFile(path, next, 0o600)
+	}
+}

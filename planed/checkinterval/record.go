@@ -1,0 +1,155 @@
+package checkinterval
+
+import (
+	"encoding/json"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+const (
+	maxRecord = 64 << 10 // bytes
+	// maxSpared limits how long an overloaded plane delays marking machines absent, as a multiple of the normal
+	// timeout. Without this limit, rejecting one check a minute would hide dead machines forever. A live machine
+	// attempts at least 15 checks before the limit is reached.
+	maxSpared = 10
+)
+
+// record is the persistent state of a Pacer. It does not change while the fleet is steady.
+type record struct {
+	Sent   []sent         `json:"sent"`
+	Opened time.Time      `json:"opened"` // start of the latest machine.Epoch
+	Lapsed machine.Cutoff `json:"lapsed,omitzero"`
+	Spared machine.Cutoff `json:"spared,omitzero"`
+	// Down is the plane's total downtime since Spared was set. It is excluded from the maxSpared limit.
+	Down time.Duration `json:"down_ns,omitzero"`
+}
+
+// sent is a check interval that the plane has sent and that machines may still be using.
+type sent struct {
+	Interval time.Duration `json:"interval_ns"`
+	// Ended is when a replica stopped sending this interval. Any other replica that still sends the interval
+	// clears this field.
+	Ended time.Time `json:"ended,omitzero"`
+}
+
+// facts holds the inputs from which Pacer.Step computes the next record.
+type facts struct {
+	policy   machine.Policy
+	interval time.Duration // the interval that this plane is about to send
+	epoch    machine.Epoch
+	now      time.Time
+	stepped  time.Time // when this process last ran Step, or zero
+	refused  bool      // the plane has rejected a machine because of overload since the last Step
+	empty    bool      // the fleet has no machines
+}
+
+// parse reads a stored record. ok is false if the record is missing or damaged.
+func parse(b []byte) (r record, ok bool) {
+	ok = len(b) <= maxRecord && json.Unmarshal(b, &r) == nil
+	return r, ok && r.longest() > 0
+}
+
+func (r record) longest() (d time.Duration) {
+	for _, s := range r.Sent {
+		d = max(d, s.Interval)
+	}
+	return d
+}
+
+func (r record) pace(interval time.Duration) *machine.Pace {
+	return &machine.Pace{Interval: interval, Longest: r.longest(), Lapsed: r.Lapsed, Spared: r.Spared}
+}
+
+// present returns the cutoff for presence under r: machines that last checked before the cutoff are absent.
+func (r record) present(f facts) machine.Cutoff {
+	f.policy.Live = new(atomic.Pointer[machine.Pace])
+	f.policy.Live.Store(r.pace(f.interval))
+	return machine.Cutoff{Check: f.policy.PresentSince(f.now, f.epoch).UTC(), At: f.now}
+}
+
+// spare merges c into r.Spared, the grace period during which machines are not marked absent.
+func (r *record) spare(c machine.Cutoff) {
+	if r.Spared.At.IsZero() || c.Check.Before(r.Spared.Check) {
+		r.Spared.Check = c.Check
+	}
+	r.Spared.At = later(r.Spared.At, c.At)
+}
+
+// after returns the next record, computed from r and the inputs f.
+func (r record) after(f facts) record {
+	r.Sent = slices.Clone(r.Sent)
+	if len(r.Sent) == 0 {
+		r.Sent = []sent{{Interval: f.policy.Interval}}
+	}
+	silence := f.policy.SilenceAt(r.longest())
+	r.forgetFuture(f.now.Add(f.policy.MinGap() + time.Minute))
+
+	// When the plane starts, give machines the same grace period as after overload. They then stay present even
+	// if the plane stops again before their next check.
+	if f.epoch.Opened.After(r.Opened) {
+		if up := later(f.epoch.Alive, later(f.stepped, r.Spared.At)); !up.IsZero() {
+			r.Down += max(0, f.epoch.Opened.Sub(up))
+		}
+		r.Opened, f.refused = f.epoch.Opened.UTC(), true
+		if f.epoch.Alive.Before(r.Lapsed.At.Add(-time.Minute)) { // the store was restored from an older backup
+			r.Lapsed = machine.Cutoff{}
+		}
+	}
+	if f.refused && !f.empty {
+		r.spare(r.present(f))
+		r.Spared.Check = later(r.Spared.Check, f.now.Add(-r.Down-maxSpared*silence))
+	} else if f.now.Sub(r.Spared.At) > silence {
+		r.Spared, r.Down = machine.Cutoff{}, 0
+	}
+	if f.policy.SilenceAt(f.interval) > silence {
+		r.Lapsed = r.present(f)
+	}
+
+	kept := []sent{{Interval: f.interval}}
+	for _, s := range r.Sent {
+		if s.Interval == f.interval {
+			continue
+		}
+		if s.Ended.IsZero() {
+			s = sent{min(s.Interval, wire.MaxInterval), f.now} // machines cap the interval at wire.MaxInterval
+		}
+		since := s.Ended
+		if r.Spared.Check.Before(s.Ended) { // a machine whose checks were rejected may still use the old interval
+			since = later(since, r.Spared.At)
+		}
+		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })
+		if !known && f.now.Sub(since) <= f.policy.SilenceAt(s.Interval) {
+			kept = append(kept, s)
+		}
+	}
+	r.Sent = kept
+	return r
+}
+
+// forgetFuture clears each time in r that is later than limit. Such a time means that the clock was set back.
+func (r *record) forgetFuture(limit time.Time) {
+	for _, c := range []*machine.Cutoff{&r.Lapsed, &r.Spared} {
+		if c.At.After(limit) {
+			*c = machine.Cutoff{}
+		}
+	}
+	for i := range r.Sent {
+		if r.Sent[i].Ended.After(limit) {
+			r.Sent[i].Ended = time.Time{}
+		}
+	}
+	if r.Opened.After(limit) {
+		r.Opened = time.Time{}
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

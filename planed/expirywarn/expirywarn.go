@@ -1,0 +1,93 @@
+// Package expirywarn decides which certificates of the plane and which tokens need a warning. The status, the overviews,
+// the metrics and the notifications all ask it, so they agree.
+//
+// It must not know where certificates come from, or how a warning reaches a person.
+package expirywarn
+
+import (
+	"context"
+	"crypto/x509"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+const (
+	day = 24 * time.Hour
+	// notice is how long before the end a warning starts. It is at most a quarter of the whole life, because ACME
+	// clients renew when a third is left.
+	notice = 14 * day
+	// authorityNotice replaces notice for the root and the intermediate, whose renewal needs a key from a safe.
+	authorityNotice = 90 * day
+	// shortToken is the life up to which a token is meant to run out, and causes no warning.
+	shortToken = 2 * day
+)
+
+// Kinds lists all values of wire.Expiry.Kind.
+var Kinds = []string{wire.ExpiryCertificate, wire.ExpiryPages, wire.ExpiryIntermediate, wire.ExpiryRoot, wire.ExpiryToken}
+
+// Watch finds what expires soon. A nil *Watch finds nothing.
+type Watch struct {
+	// Certificates returns the certificates in use, by wire.Expiry.Kind.
+	Certificates func() map[string]*x509.Certificate
+	Tokens       func(context.Context) ([]store.Token, error)
+}
+
+// Soon returns the certificates and tokens that need a warning, the earliest first. It lists the tokens that "by" may
+// see. If the tokens cannot be read, it returns the certificates together with the error.
+func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.Expiry, error) {
+	if w == nil {
+		return nil, nil
+	}
+	var soon []wire.Expiry
+	certificates := w.Certificates()
+	for _, kind := range Kinds {
+		c := certificates[kind]
+		if c == nil {
+			continue
+		}
+		ahead := notice
+		if kind == wire.ExpiryIntermediate || kind == wire.ExpiryRoot {
+			ahead = authorityNotice
+		}
+		if ends(c.NotBefore, c.NotAfter, now, ahead) {
+			soon = append(soon, wire.Expiry{Kind: kind, ExpiresAt: wire.Time{Time: c.NotAfter}, Expired: now.After(c.NotAfter)})
+		}
+	}
+	tokens, err := w.Tokens(ctx)
+	for _, t := range tokens {
+		visible := by.Owner || t.Owner == by.Person
+		lasting := t.ExpiresAt.Sub(t.CreatedAt) > shortToken
+		if visible && lasting && now.Before(t.ExpiresAt) && ends(t.CreatedAt, t.ExpiresAt, now, notice) {
+			soon = append(soon, wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
+		}
+	}
+	slices.SortStableFunc(soon, func(a, b wire.Expiry) int { return a.ExpiresAt.Compare(b.ExpiresAt.Time) })
+	return soon, err
+}
+
+// WarnsJob reports whether the job that uses a token needs a warning.
+func WarnsJob(t store.Token, now time.Time) bool {
+	return t.ExpiresAt.Sub(t.CreatedAt) > shortToken && t.ExpiresAt.Sub(now) <= wire.JobNotice
+}
+
+// ends reports whether the time for a warning has come.
+func ends(from, until, now time.Time, ahead time.Duration) bool {
+	return now.After(until) || until.Sub(now) <= min(ahead, until.Sub(from)/4)
+}
+
+// Refused reports whether clients refuse the plane, because the certificate chain of its URL has expired.
+func (w *Watch) Refused(now time.Time) bool {
+	if w == nil {
+		return false
+	}
+	certificates := w.Certificates()
+	expired := func(kind string) bool { return certificates[kind] != nil && now.After(certificates[kind].NotAfter) }
+	if certificates[wire.ExpiryCertificate] != nil {
+		return expired(wire.ExpiryCertificate)
+	}
+	return expired(wire.ExpiryIntermediate) || expired(wire.ExpiryRoot)
+}

@@ -1,0 +1,369 @@
+// Package gatetoken checks the gate token, a secret that all machines share. The plane
+// requires it on the machine endpoints. It proves that a caller belongs to the
+// fleet, but not which machine it is.
+//
+// The token is in files on the host of the plane. Each file has one line with a version and a value. The plane
+// can always accept two values, so that machines do not have to change at the same moment in a rotation. A
+// version is accepted only if the rotation state allows it and one of the files contains it. An unreadable,
+// empty or malformed file is an error, both at the start and at a reload, and an unset value matches nothing
+// (R24, R26).
+//
+// Gate.Judge takes no lock and always compares both digests. Its duration therefore reveals neither
+// whether a value was nearly correct nor which of the two matched.
+//
+// The package must not depend on HTTP or stores.
+package gatetoken
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/planed/rotation"
+)
+
+const (
+	prefix  = "fg_"
+	maxFile = 4 << 10
+	// maxValue is the maximum length of a token in bytes, as in core/protocol/wire.
+	maxValue = 256
+)
+
+// token is one version of the gate token.
+type token struct {
+	version int64
+	value   secret.Text
+}
+
+func (t *token) holding() rotation.Holding {
+	return rotation.Holding{Version: t.version, Digest: t.value.Digest()}
+}
+
+func (t *token) line() []byte {
+	return []byte(wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}.Line())
+}
+
+// SchemaFile is the JSON schema name of File.
+const SchemaFile = "fleet.gate-file/v1"
+
+// File is the document fleet.gate-file/v1. It says where a token was written, but omits the token's
+// value.
+type File struct {
+	Schema  string `json:"schema"`
+	File    string `json:"file"`
+	Version int64  `json:"version"`
+}
+
+// Make writes a new token to a new file. It never replaces a file.
+func Make(path string, version int64) error {
+	t := token{version, secret.New(prefix)}
+	err := durable.CreateFile(path, t.line(), 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%s already exists", path)
+	}
+	return err
+}
+
+func read(path string) (*token, error) {
+	b, err := durable.ReadSecret(path, maxFile)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the gate token: %w", err)
+	}
+	if b = textfile.Decode(b); len(bytes.TrimSpace(b)) == 0 {
+		return nil, fmt.Errorf("cannot use the gate token in %s: the file is empty: %w", path, errEmpty)
+	}
+	g, err := wire.ParseGate(string(b))
+	if err != nil {
+		return nil, fmt.Errorf("cannot use the gate token in %s: %w", path, err)
+	}
+	return &token{g.Version, secret.Of(g.Value)}, nil
+}
+
+var errEmpty = errors.New("run planed gate new FILE to create a token")
+
+// Files holds the tokens that were read from the gate token files.
+type Files struct {
+	primary, secondary *token
+	// untidy is true if the files on disk need cleaning up. Either a crash in Erase left the same token in both
+	// files, or this replica has not yet written the current tokens to disk.
+	untidy bool
+}
+
+// Use describes the gate token that a request presented.
+type Use struct {
+	Version  int64 // 0 if the plane requires no gate token
+	Retiring bool  // the plane will soon refuse this version
+}
+
+// accepted holds the tokens that the gate accepts now. It never changes: Apply
+// replaces it as a whole.
+type accepted struct {
+	digests  [2]secret.Digest
+	versions [2]int64
+	retiring int64
+	target   int64
+	value    *token // the token that machines should hold now; nil if no file contains it
+}
+
+// Gate checks the gate tokens that callers present to one running plane.
+type Gate struct {
+	primary, secondary string // paths
+
+	mu     sync.Mutex
+	loaded Files
+
+	now atomic.Pointer[accepted]
+	// Refused counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
+	Refused Refusals
+}
+
+// New returns a gate for these files. It refuses every token until Apply is called.
+func New(primary, secondary string) *Gate {
+	if secondary == "" {
+		secondary = primary + ".secondary"
+	}
+	g := &Gate{primary: primary, secondary: secondary}
+	g.now.Store(&accepted{})
+	return g
+}
+
+// Read reads the files. A secondary file that is missing, empty or equal to the
+// primary one is ignored.
+func (g *Gate) Read() (Files, error) {
+	var f Files
+	var err error
+	if f.primary, err = read(g.primary); err != nil {
+		return Files{}, err
+	}
+	f.secondary, err = read(g.secondary)
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errEmpty):
+		f.secondary = nil
+	case err != nil:
+		return Files{}, err
+	case secret.Match(f.secondary.value.Digest(), f.primary.value.Digest()) >= 0:
+		f.secondary, f.untidy = nil, true
+	case f.secondary.version == f.primary.version:
+		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primary, g.secondary, f.primary.version)
+	}
+	return f, nil
+}
+
+// Holdings returns the version and digest of the token in each file.
+func (f Files) Holdings() (primary rotation.Holding, secondary *rotation.Holding) {
+	if f.secondary != nil {
+		h := f.secondary.holding()
+		secondary = &h
+	}
+	return f.primary.holding(), secondary
+}
+
+// Hold stores the tokens that Read returned. The next Apply decides which of them
+// are accepted.
+func (g *Gate) Hold(f Files) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.loaded = f
+}
+
+func (g *Gate) tokens() []*token {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.DeleteFunc([]*token{g.loaded.primary, g.loaded.secondary}, func(t *token) bool { return t == nil })
+}
+
+func (g *Gate) token(version int64) *token {
+	for _, t := range g.tokens() {
+		if t.version == version {
+			return t
+		}
+	}
+	return nil
+}
+
+// Apply updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token
+// file and the rotation state s allows its version.
+func (g *Gate) Apply(s rotation.State) (versions []int64) {
+	a := &accepted{retiring: s.Retiring(), target: s.Target()}
+	for _, t := range g.tokens() {
+		h := t.holding()
+		if !s.Accepts(h.Version, h.Digest) {
+			continue
+		}
+		a.digests[len(versions)], a.versions[len(versions)] = h.Digest, h.Version
+		versions = append(versions, h.Version)
+		if h.Version == a.target {
+			a.value = t
+		}
+	}
+	g.now.Store(a)
+	return versions
+}
+
+// Judge checks the gate token that a caller presented. It returns the token's version and whether it is
+// accepted.
+func (g *Gate) Judge(presented string) (Use, bool) {
+	a := g.now.Load()
+	// Copy the value to the stack, because converting the string would allocate.
+	var b [maxValue]byte
+	if len(presented) > len(b) {
+		return Use{}, false
+	}
+	i := secret.Match(sha256.Sum256(b[:copy(b[:], presented)]), a.digests[0], a.digests[1])
+	if i < 0 {
+		return Use{}, false
+	}
+	v := a.versions[i]
+	return Use{v, v == a.retiring}, true
+}
+
+// Want returns the token version that a machine should fetch, given the version that it has. ok is false if the
+// machine is up to date, or if the target version is missing from the token files.
+func (g *Gate) Want(has int64) (version int64, ok bool) {
+	a := g.now.Load()
+	return a.target, a.value != nil && a.target != has
+}
+
+// Value returns the token that machines should use. ok is false if that token is missing from the token files.
+func (g *Gate) Value() (v wire.CredentialGate, ok bool) {
+	a := g.now.Load()
+	if a.value == nil {
+		return v, false
+	}
+	return wire.CredentialGate{Version: a.value.version, Value: a.value.value.Reveal()}, true
+}
+
+// Make returns the digest of the token with this version. If the files do not contain this token
+// yet, Make creates it in the secondary file.
+func (g *Gate) Make(version int64) (rotation.Holding, error) {
+	if t := g.token(version); t != nil {
+		return t.holding(), nil
+	}
+	// If a crash interrupted an earlier call, the secondary file may already contain this version.
+	f, err := g.Read()
+	if err != nil {
+		return rotation.Holding{}, err
+	}
+	if f.secondary == nil || f.secondary.version != version {
+		t := &token{version, secret.New(prefix)}
+		if err := durable.WriteFile(g.secondary, t.line(), 0o600); err != nil {
+			return rotation.Holding{}, fmt.Errorf("cannot write the new gate token: %w", explainReadOnly(err))
+		}
+		if f, err = g.Read(); err != nil {
+			return rotation.Holding{}, err
+		}
+		if f.secondary == nil || f.secondary.version != version {
+			return rotation.Holding{}, errors.New("the new gate token was written to the secondary file, but is no longer there")
+		}
+	}
+	g.Hold(f)
+	return f.secondary.holding(), nil
+}
+
+// Load implements rotation.Material. It reads the token files.
+func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+	f, err := m.Read()
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	primary, secondary = f.Holdings()
+	return primary, secondary, func() { m.Hold(f) }, nil
+}
+
+// Material adapts a Gate to the rotation.Material interface.
+type Material struct {
+	*Gate
+	// Present sends a test request with the given token to the plane and reports whether the gate refused
+	// it.
+	Present func(ctx context.Context, value string) (refused bool, err error)
+}
+
+var _ rotation.Material = Material{}
+
+// Prove verifies that the plane rejects a retired token by sending a test request with it. If the token has
+// already been erased from the token files, no test is needed, because the plane accepts only tokens from those
+// files.
+func (m Material) Prove(ctx context.Context, retired int64) error {
+	t := m.token(retired)
+	if t == nil {
+		return nil
+	}
+	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
+	// token would pass this test.
+	if good, ok := m.Value(); ok {
+		refused, err := m.Present(ctx, good.Value)
+		if err != nil {
+			return err
+		}
+		if refused {
+			return fmt.Errorf("version %d is refused, but should be accepted", good.Version)
+		}
+	}
+	refused, err := m.Present(ctx, t.value.Reveal())
+	if err != nil {
+		return err
+	}
+	if !refused {
+		return fmt.Errorf("version %d is still accepted", retired)
+	}
+	return nil
+}
+
+// Erase removes all versions except the given one from the files. If the
+// secondary file has that version, Erase first copies it to the primary file and then deletes the
+// secondary file. A crash between the two steps is harmless, because a secondary file that equals the
+// primary one is ignored.
+func (g *Gate) Erase(keep int64) error {
+	t := g.token(keep)
+	if t == nil {
+		return fmt.Errorf("version %d of the gate token is in neither the primary nor the secondary token file", keep)
+	}
+	f, err := g.Read()
+	if err != nil {
+		return err
+	}
+	if f.primary.version != keep {
+		if err := durable.WriteFile(g.primary, t.line(), 0o600); err != nil {
+			return fmt.Errorf("cannot write the gate token: %w", explainReadOnly(err))
+		}
+	}
+	// A crash may have left a temporary copy of either file.
+	if err := errors.Join(durable.Remove(g.secondary), durable.SweepFile(g.secondary), durable.SweepFile(g.primary)); err != nil {
+		return fmt.Errorf("cannot remove the retired gate token: %w", explainReadOnly(err))
+	}
+	if f, err = g.Read(); err != nil {
+		return err
+	}
+	g.Hold(f)
+	return nil
+}
+
+// Only reports whether the files contain exactly one token, and that token has the given version.
+func (g *Gate) Only(version int64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	h := g.loaded
+	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.untidy
+}
+
+// explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy
+// goes into the error text, because the rotation status cannot show a separate hint.
+func explainReadOnly(err error) error {
+	file, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !errors.Is(file, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w; the systemd unit of planed needs the line ReadWritePaths=%q", file.Err, filepath.Dir(file.Path))
+}

@@ -1,0 +1,17 @@
+package gatetoken
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/saved"
+)
+
+func TestGateFileAsPeopleSaveIt(t *testing.T) {
+	value := strings.Repeat("x", 43)
+	saved.Files(t, "7\t"+value+"\n", func(t *testing.T, path string) {
+		if got, err := read(path); err != nil || got.version != 7 || got.value.Reveal() != value {
+			t.Error(got, err)
+		}
+	})
+}

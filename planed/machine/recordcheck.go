@@ -1,0 +1,382 @@
+package machine
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/redact"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machinecred"
+)
+
+// Limits for the text that is stored from the body of a check. Longer text is cut
+// off. The check is still accepted, because the text is only for display.
+const (
+	maxBlockers = wire.MaxBlockers
+	maxWord     = 64
+	maxText     = wire.MaxBlockerText
+)
+
+// Check is one check as the plane received it.
+type Check struct {
+	Presented Proof
+	Mark      wire.CheckHeader
+	Digest    [16]byte // digest of the exact bytes of the body
+	Given     [16]byte // the value that the plane's response asks the machine to echo (see Lines)
+	At        time.Time
+	// Short is true for a wire.ShortCheck. Only the start of Digest is then known, and only the start of Given is sent.
+	Short bool
+	// Two is true if two machines appear to share this identity (see Lines). Late is true if the check arrived
+	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
+	Two, Late bool
+	// Gate is the version of the presented gate token, 0 for none. Retiring is true if the
+	// plane will soon refuse this version.
+	Gate     int64
+	Retiring bool
+	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
+	// other times. If a check reports a different version, that counts as a use of the old version. Spared is set
+	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
+	// no update, so its checks do not count as uses.
+	Wanted, Spared Versions
+	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
+	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
+	OwnURL func(url string) bool
+}
+
+// HasBody reports whether the check's body is the one with this digest.
+func (c *Check) HasBody(digest BodyDigest) bool {
+	if c.Short {
+		return wire.ShortDigest(c.Digest[:]) == wire.ShortDigest(digest[:])
+	}
+	return c.Digest == digest
+}
+
+// GivenMark returns the mark of the plane's response.
+func (c *Check) GivenMark() []byte {
+	if c.Short {
+		return c.Given[:wire.ShortMarkLen]
+	}
+	return c.Given[:]
+}
+
+// Heard is the result of RecordCheck.
+type Heard struct {
+	Standing machinecred.Standing
+	Changed  bool // the row must be written
+	Events   []audit.Event
+}
+
+// RecordCheck applies a check to the row. If the check arrived out of order, RecordCheck records only the use of the
+// credential and any evidence of a clone (R12).
+func (r *Row) RecordCheck(c Check, body *wire.CheckBody) Heard {
+	standing, events, changed := r.Use(c.Presented, c.At)
+	h := Heard{Standing: standing, Events: events, Changed: changed}
+	if standing != machinecred.Current && standing != machinecred.Next {
+		return h
+	}
+	if c.Two && !r.CloneSuspected {
+		r.CloneSuspected, h.Changed = true, true
+		h.Events = append(h.Events, r.event(c.At, r.actor(), "machine.clone_suspected", nil))
+	}
+	if c.Late {
+		return h
+	}
+	same := r.Told.Instance == c.Mark.Instance && r.Told.Digest == c.Digest && r.Told.Said != ""
+	if r.Told.Instance != c.Mark.Instance {
+		r.Told.Stale = !r.Told.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
+	}
+	r.Told.Instance, r.Told.Seq = c.Mark.Instance, c.Mark.Seq
+	r.LastCheck = c.At
+	if r.Gate != c.Gate {
+		r.Gate, h.Changed = c.Gate, true
+	}
+	if wanted := r.wantedInterval(); r.Told.Interval != wanted {
+		r.Told.Interval, h.Changed = wanted, true
+	}
+	if same {
+		return h
+	}
+	h.Changed = true
+	r.Told.Digest = c.Digest
+	r.Versions = versionsOf(body.Have)
+	before := r.Told
+	r.copyReport(c, body)
+	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
+	r.answer(body.Echo)
+	if ev := r.adoptName(body.Name, c.At); ev != nil {
+		h.Events = append(h.Events, *ev)
+	}
+	return h
+}
+
+// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field.
+// Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
+// A new feature of agents changes the value by itself.
+var bodyFormat = byte(14 + len(wire.AgentFeatures))
+
+func (r *Row) copyReport(c Check, b *wire.CheckBody) {
+	t, now := &r.Told, c.At.UTC()
+	said, reason := wire.SaidRunning, ""
+	if b.Lifecycle.State == wire.SaidStopping {
+		said = wire.SaidStopping
+		if b.Lifecycle.Reason != nil {
+			reason = stopReason(*b.Lifecycle.Reason)
+		}
+	}
+	if said != t.Said || reason != t.Reason {
+		t.Since = now
+	}
+	t.Said, t.Reason = said, reason
+	if Word(b.Boot) != t.Boot { // two copies of a disk also count alike
+		t.Forgot = b.Boots != 0 && b.Boots == t.Boots && !r.CloneSuspected
+	}
+	if b.Boots != 0 {
+		t.Boots = b.Boots
+	}
+	t.Boot, t.Proxy = Word(b.Boot), b.Proxy
+	t.Version, t.OS, t.Arch, t.CheckURL = Word(b.Version), Word(b.OS), Word(b.Arch), text(b.CheckURL, c.OwnURL)
+	if b.Scope != "" {
+		t.Scope = Word(b.Scope)
+	}
+	if b.ServiceManager != "" {
+		t.ServiceManager = Word(b.ServiceManager)
+	}
+	t.Capacity, t.Answers = capacity(b.Capacity), answers(b.Answers)
+	t.tellSigners(b)
+	t.Releases = releases(b.Releases)
+	t.Plugins = plugins(b.Plugins)
+	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
+		t.Facts = facts(b.Facts)
+	}
+	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
+	// their codes. Update just those blockers and keep the rest (R15).
+	if len(b.Own) > 0 {
+		var found []wire.Blocker
+		if b.Readiness != nil {
+			found = slices.Clone(b.Readiness.Blockers)
+		}
+		for _, old := range t.Blockers {
+			if !slices.Contains(b.Own, old.Code) {
+				found = append(found, old)
+			}
+		}
+		t.Blockers = blockers(t.Blockers, found, now, c.OwnURL)
+	} else if b.Readiness != nil {
+		t.Blockers = blockers(t.Blockers, b.Readiness.Blockers, now, c.OwnURL)
+		t.ProbedAt, t.Stale = now, false
+	}
+	if reason == wire.ReasonUninstall { // the agent drains itself first, and no later check could clear a blocker
+		t.Blockers = nil
+	}
+}
+
+// capacity returns c, or nil if c has an impossible value.
+func capacity(c *wire.Capacity) *wire.Capacity {
+	const most = 1 << 20
+	if c == nil || min(c.CPUs, c.Sessions, c.Orders) < 0 || max(c.CPUs, c.Sessions, c.Orders) > most ||
+		c.Load < 0 || c.Load > most || min(c.MemoryBytes, c.DiskBytes) < 0 {
+		return nil
+	}
+	return c
+}
+
+// answers filters the request kinds and features that an agent reports, and keeps those that this plane supports.
+func answers(reported []string) (known []string) {
+	for _, kind := range wire.AgentFeatures {
+		if slices.Contains(reported, kind) {
+			known = append(known, kind)
+		}
+	}
+	return known
+}
+
+// stopReason validates the stop reason that a machine reported. Unknown values become "signal" (R11).
+func stopReason(s string) string {
+	switch s {
+	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonHandoff, wire.ReasonSignal, wire.ReasonReboot, wire.ReasonUninstall, wire.ReasonRevoked:
+		return s
+	}
+	return wire.ReasonSignal
+}
+
+// blockers sanitizes the reported blockers for storage. A blocker that was already stored keeps its Since time.
+func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
+	since := make(map[string]*wire.Time, len(old))
+	for _, b := range old {
+		since[b.Identity()] = b.Since
+	}
+	if len(found) > maxBlockers {
+		found = found[:maxBlockers]
+	}
+	set := make([]wire.Blocker, 0, len(found))
+	for _, f := range found {
+		b := wire.Blocker{Code: Code(f.Code), Severity: f.Severity, Detail: text(f.Detail, ownURL), Remedy: text(f.Remedy, ownURL), Since: wire.TimeOf(now)}
+		if b.Severity != wire.SeverityWarn {
+			b.Severity = wire.SeverityBlock
+		}
+		if at, ok := since[b.Identity()]; ok {
+			b.Since = at
+		}
+		set = append(set, b)
+	}
+	return set
+}
+
+// answer clears each pending request whose exact timestamp the machine has echoed back (R16).
+func (r *Row) answer(echo wire.Requests) {
+	clear := func(at *time.Time, echo *time.Time) {
+		if echo != nil && !at.IsZero() && at.Equal(*echo) {
+			*at = time.Time{}
+		}
+	}
+	if echo.Logs != nil {
+		r.AnswerLogs(*echo.Logs)
+	}
+	clear(&r.Asked.Probe, echo.Probe)
+	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
+	// ignore the kind and only rotate their secret.
+	if r.Credential.There() {
+		clear(&r.Asked.Rotate, echo.Rotate)
+		if r.Asked.Rotate.IsZero() {
+			r.Credential.Keys.Toward = machinecred.NoKind
+		}
+	}
+}
+
+func (r *Row) adoptName(suggested string, now time.Time) *audit.Event {
+	if r.NamedBy != NamedByNobody {
+		return nil
+	}
+	name := suggestedName(suggested)
+	if name == "" {
+		return nil
+	}
+	r.Name, r.NamedBy = name, NamedByMachine
+	ev := r.event(now, r.actor(), "machine.name", map[string]string{"to": name})
+	return &ev
+}
+
+// suggestedName turns a host name into a display name. It returns "" if the name is
+// not usable, for example because it looks like an address or is localhost (R14).
+func suggestedName(host string) string {
+	if len(host) > 255 || redact.LooksLikeAddress(host) {
+		return ""
+	}
+	b := make([]byte, 0, len(host))
+	for i := 0; i < len(host) && host[i] != '.'; i++ {
+		c := host[i]
+		switch {
+		case c >= 'A' && c <= 'Z':
+			c += 'a' - 'A'
+		case c >= 'a' && c <= 'z', c >= '0' && c <= '9', c == '_', c == '-':
+		default:
+			c = '-'
+		}
+		b = append(b, c)
+	}
+	name := trimEdge(string(b))
+	if len(name) > 63 {
+		name = trimEdge(name[:63])
+	}
+	if name == "localhost" || redact.LooksLikeAddress(name) || wire.CheckName(name) != nil {
+		return ""
+	}
+	return name
+}
+
+func trimEdge(s string) string {
+	for s != "" && (s[0] == '-' || s[0] == '_') {
+		s = s[1:]
+	}
+	for s != "" && (s[len(s)-1] == '-' || s[len(s)-1] == '_') {
+		s = s[:len(s)-1]
+	}
+	return s
+}
+
+// text sanitizes free-form text from a machine for storage and display.
+func text(s string, ownURL func(string) bool) string { return clean(s, maxText, ownURL) }
+
+// clean makes text safe to display and truncates it to limit characters. It removes control characters, which
+// could move a terminal's cursor. It also removes network addresses (R18), except in the plane's own URLs.
+func clean(s string, limit int, ownURL func(string) bool) string {
+	s = strings.Map(func(c rune) rune {
+		switch {
+		case c == '\n' || c == '\t':
+			return ' '
+		case !strconv.IsPrint(c):
+			return -1
+		}
+		return c
+	}, s)
+	// Replace addresses after removing control characters and before cutting off the
+	// text. Otherwise, an address could be missed.
+	s = redactExcept(s, ownURL)
+	n := 0
+	for i := range s {
+		if n == limit {
+			return s[:i]
+		}
+		n++
+	}
+	return s
+}
+
+// redactExcept removes the network addresses from s, except in URLs for which ownURL returns true. The
+// exception covers only the scheme, host and port, not the path.
+func redactExcept(s string, ownURL func(string) bool) string {
+	const scheme = "https://"
+	var b strings.Builder
+	rest := s // the part of s that is not in b yet
+	for from := 0; ownURL != nil; {
+		i := strings.Index(rest[from:], scheme)
+		if i < 0 {
+			break
+		}
+		start := from + i
+		end := len(rest)
+		if n := strings.IndexAny(rest[start+len(scheme):], "/ \"'(),;<>"); n >= 0 {
+			end = start + len(scheme) + n
+		}
+		own := strings.TrimRight(rest[start:end], ".:") // drop trailing punctuation
+		if !ownURL(own) {
+			from = start + len(scheme)
+			continue
+		}
+		b.WriteString(redact.Addresses(rest[:start]))
+		b.WriteString(own)
+		rest, from = rest[start+len(own):], 0
+	}
+	b.WriteString(redact.Addresses(rest))
+	return b.String()
+}
+
+// Code normalizes a blocker code: it converts letters to lower case, keeps digits, "_", "-" and ".", and
+// replaces everything else with "_". Only codes from third-party probes contain a dot.
+func Code(s string) string {
+	if len(s) > maxWord {
+		s = s[:maxWord]
+	}
+	b := []byte(s)
+	for i, c := range b {
+		switch {
+		case c >= 'A' && c <= 'Z':
+			b[i] = c + 'a' - 'A'
+		case c >= 'a' && c <= 'z', c >= '0' && c <= '9', c == '.', c == '_', c == '-':
+		default:
+			b[i] = '_'
+		}
+	}
+	if s = redact.Addresses(string(b)); s == "" || s != string(b) {
+		return "unnamed"
+	}
+	return s
+}
+
+func itoa(n int64) string { return strconv.FormatInt(n, 10) }
+
+// Word makes a short value safe to store and display.
+func Word(s string) string { return clean(s, maxWord, nil) }

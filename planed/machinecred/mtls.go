@@ -1,0 +1,107 @@
+package machinecred
+
+import (
+	"errors"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// Kind is how a machine proves its identity.
+type Kind uint8
+
+const (
+	NoKind Kind = iota // as a value of Keys.Toward, means that no switch was requested
+	Bearer
+	MutualTLS
+)
+
+// Keys is the part of a row that mutual TLS needs (R27). A key is identified by the
+// digest of its SubjectPublicKeyInfo.
+type Keys struct {
+	Mtls   bool          // the machine uses mutual TLS
+	Toward Kind          // the credential kind that a person asked the machine to switch to; cleared after the switch
+	Key    secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
+	Next   secret.Digest // digest of a key that is certified but not used yet; zero if there is none
+	Past   secret.Digest // digest of the previous key, which is never certified again
+}
+
+// JudgeKey returns the standing of a certificate with this key. The caller must have verified the
+// certificate, because JudgeKey compares only its key.
+func (r *Row) JudgeKey(key secret.Digest) Standing {
+	return r.standing(secret.Match(key, r.Keys.Key, r.Keys.Next, r.Keys.Past))
+}
+
+// UseKey records that a certificate was presented, as Use does for a secret. The first use of
+// Keys.Next makes it the current key. For a machine that has been using its bearer secret, this also
+// completes the move to mutual TLS.
+func (r *Row) UseKey(key secret.Digest) (s Standing, changed bool) {
+	s = r.JudgeKey(key)
+	if s != Next {
+		return s, false
+	}
+	k := &r.Keys
+	if !k.Key.IsZero() {
+		k.Past = k.Key
+	}
+	k.Key, k.Next, k.Mtls = key, secret.Digest{}, true
+	if k.Toward == MutualTLS {
+		k.Toward = NoKind
+	}
+	r.Proven = true
+	return s, true
+}
+
+// descend moves the machine back from mutual TLS to bearer, and supersedes its key.
+func (r *Row) descend() {
+	r.Keys = Keys{Past: r.Keys.Key}
+}
+
+// Wish records a request to switch the machine to the given credential kind. If this cancels an unfinished
+// switch to mutual TLS, Wish also discards the key that was certified for that switch.
+func (r *Row) Wish(to Kind) {
+	r.Keys.Toward = to
+	if to == Bearer && !r.Keys.Mtls {
+		r.Keys.Next = secret.Digest{}
+	}
+}
+
+// There reports whether the machine already uses the kind of credential that was last requested.
+func (r *Row) There() bool {
+	t := r.Keys.Toward
+	return t == NoKind || (t == MutualTLS) == r.Keys.Mtls
+}
+
+// ErrSuperseded is the error for a request to certify a key that was replaced. This keeps a machine with a
+// reverted or cloned disk from reviving an old key.
+var ErrSuperseded = errors.New("this key was replaced by a newer one")
+
+// Certify judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "presentedKey" is
+// the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
+// caller must have checked that the machine holds the key to certify. If the request is accepted, Certify records the
+// use of the secret, like Use, and stores the key if it is new. If the request is refused, nothing changes.
+func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Standing, changed bool, err error) {
+	s = r.judge(bearer)
+	if s != Current && s != Next {
+		return s, false, nil
+	}
+	k := &r.Keys
+	switch secret.Match(key, k.Key, k.Next, k.Past) {
+	case 0, 1:
+	case 2:
+		return s, false, ErrSuperseded
+	default:
+		h := r.JudgeKey(presentedKey)
+		switch {
+		case k.Mtls && (h == Current || h == Next):
+		case !k.Mtls && k.Toward == MutualTLS:
+		default:
+			return Barred, false, nil
+		}
+		k.Next, changed = key, true
+	}
+	if s == Next {
+		r.promote()
+		changed = true
+	}
+	return s, changed, nil
+}

@@ -1,0 +1,136 @@
+// Package signedconfig distributes the two materials that a person signs: the URL of the plane, and the
+// trust roots for its certificate. Machines accept them only because of the signature. The package
+// therefore returns signed statements unchanged and creates none. It also checks them, so that a
+// person sees a mistake early.
+//
+// Package rotation explains why a rotation is safe. These points are specific to
+// signed material:
+//
+//   - The values are kept in two places: in the store as statements, and in the data directory
+//     (plane.json and the certificate files). The rotation in the store decides which version is valid.
+//     The data directory changes last, in Erase, by one rename of plane.json. After a crash before the
+//     rename, Erase runs again. After a crash that follows the rename, Erase has nothing left to do.
+//   - A machine reports which versions it uses. It reports a new version only after it
+//     has reached the plane with the new value. Narrowing depends on these reports, so it
+//     never locks out a machine that could not reach the plane with the new value.
+//   - The plane refuses checks at a retired URL, as it does for a retired gate
+//     token. A machine that still uses this URL can fetch the statement there with
+//     its credential. If there is no statement to fetch, no URL is refused.
+//   - A retired root is no longer trusted for machine certificates. The plane still
+//     presents the certificate that this root issued for the intermediate's key,
+//     along with the one that the new root issued. Machines that slept and trust only the old root can
+//     therefore still connect. This certificate has no other effect.
+//   - The trust roots can be those of the machines' operating systems. This value exists only in the store. The
+//     plane's own root stays trusted meanwhile, because it verifies the certificates of machines.
+//
+// The package must not depend on HTTP.
+package signedconfig
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/rotation"
+)
+
+// States reads the state of a rotation.
+type States interface {
+	RotationState(ctx context.Context, kind string) (rotation.State, error)
+}
+
+// Now describes the version of one material that machines should hold at present.
+type Now struct {
+	Version int64
+	Signed  rotation.Signed // the statement to fetch, or zero if there is none
+	Retires bool            // a rotation is phasing out another version
+	Spared  int64           // during a rollback, machines on versions below this one need no update
+}
+
+// Want returns the version that a machine should fetch. ok is false if the machine
+// has it, or if there is no statement to fetch.
+func (n *Now) Want(has int64) (version int64, ok bool) {
+	if n == nil || n.Signed.IsZero() || n.Version == has {
+		return 0, false
+	}
+	return n.Version, true
+}
+
+// Counted returns the values for machine.Check.Wanted and Spared: the target version, and the lowest version
+// that the rotation is phasing out. Both are 0 if no version is being phased out.
+func (n *Now) Counted() (wanted, spared int64) {
+	if n == nil || !n.Retires {
+		return 0, 0
+	}
+	return n.Version, n.Spared
+}
+
+func nowOf(s rotation.State) *Now {
+	n := &Now{Version: s.Target(), Signed: s.Given(), Retires: s.Retiring() != 0}
+	if s.Running() && s.Run.Back {
+		n.Spared = s.Run.To
+	}
+	return n
+}
+
+func digest(value string) secret.Digest { return sha256.Sum256([]byte(value)) }
+
+// Read parses a signed statement. It returns an error if the statement is for another kind of
+// material. It does not verify the signature.
+func Read(kind string, s rotation.Signed) (*wire.Statement, rotation.Signing, error) {
+	st, err := wire.ParseStatement([]byte(s.Statement))
+	switch {
+	case err != nil:
+		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: %w", err)
+	case st.Kind != kind:
+		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: it is for the %s material", st.Kind)
+	}
+	d, err := digestOf(st)
+	if err != nil {
+		return nil, rotation.Signing{}, err
+	}
+	return st, rotation.Signing{Signed: s, Holding: rotation.Holding{Version: st.Version, Digest: d}}, nil
+}
+
+func digestOf(st *wire.Statement) (secret.Digest, error) {
+	if st.Kind == wire.MaterialURL {
+		return digest(st.URL), nil
+	}
+	if st.RootsPEM == wire.SystemRoots {
+		return systemRoots, nil
+	}
+	root, err := rootOf(st)
+	if err != nil {
+		return secret.Digest{}, err
+	}
+	return rootDigest(root), nil
+}
+
+// loaded returns the primary and secondary values in the plane's data directory, with the version numbers that
+// s assigns to them. "value" is the digest of the active value. "has" reports whether the value with a given
+// digest is available locally.
+func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.Holding, secondary *rotation.Holding) {
+	known := func(d secret.Digest) int64 {
+		if r := s.Run; s.Running() && d == r.FromDigest {
+			return r.From
+		} else if s.Running() && d == r.ToDigest {
+			return r.To
+		}
+		if d == s.Digest && s.Version > 0 {
+			return s.Version
+		}
+		return s.High + 1 // an unknown value (the initial one, or a manual change) gets a new version
+	}
+	primary = rotation.Holding{Version: known(value), Digest: value}
+	if !s.Running() {
+		return primary, nil
+	}
+	for _, h := range []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}} {
+		if h.Version != primary.Version && !h.Digest.IsZero() && has(h.Digest) {
+			return primary, &h
+		}
+	}
+	return primary, nil
+}

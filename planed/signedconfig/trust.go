@@ -1,0 +1,237 @@
+package signedconfig
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/ca"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/rotation"
+)
+
+// Authority is the plane's certificate authority.
+type Authority interface {
+	Current() *ca.Server
+	// Retire stops trusting the given roots and reloads the CA files.
+	Retire(roots []*x509.Certificate) error
+}
+
+// Trust holds the plane's trust roots. It implements rotation.Material.
+type Trust struct {
+	Dir       string
+	Store     States
+	Authority Authority
+	// Planes checks that a signed statement lists all of the plane's URLs.
+	Planes func(*wire.Statement) error
+	Time   func() time.Time
+
+	now      atomic.Pointer[Now]
+	byNumber atomic.Pointer[map[int64]secret.Digest]
+	retired  []*x509.Certificate // the roots that were last passed to Authority.Retire
+}
+
+var _ rotation.Material = (*Trust)(nil)
+
+// systemRoots is the digest of the value wire.SystemRoots.
+var systemRoots = digest(wire.SystemRoots)
+
+// usesSystemRoots reports whether the system's roots are in use. During a rotation, this refers to the old value.
+func usesSystemRoots(s rotation.State) bool {
+	if s.Running() {
+		return s.Run.FromDigest == systemRoots
+	}
+	return s.Digest == systemRoots
+}
+
+// HoldsOwnRoot reports whether a machine with this version of the roots is known to trust the plane's own root.
+func HoldsOwnRoot(s rotation.State, version int64) bool {
+	st, _, err := Read(wire.MaterialTrust, s.Given())
+	return err == nil && st.Version == version && st.RootsPEM != wire.SystemRoots
+}
+
+// has reports whether the plane can use the value with this digest.
+func (t *Trust) has(d secret.Digest) bool { return d == systemRoots || t.find(d) != nil }
+
+// Now is the version of the roots that machines should hold.
+func (t *Trust) Now() *Now { return t.now.Load() }
+
+// rootOf returns the root certificate in a statement, which must contain exactly one.
+func rootOf(st *wire.Statement) (*x509.Certificate, error) {
+	block, rest := pem.Decode([]byte(st.RootsPEM))
+	if block == nil {
+		return nil, errors.New("cannot use the signed statement: it contains no root certificate")
+	}
+	if more, _ := pem.Decode(rest); more != nil {
+		return nil, errors.New("cannot use the signed statement: it contains more than one root certificate")
+	}
+	c, err := x509.ParseCertificate(block.Bytes)
+	if err != nil || !c.IsCA {
+		return nil, errors.New("cannot use the signed statement: its root certificate does not belong to a certificate authority")
+	}
+	return c, nil
+}
+
+func rootDigest(c *x509.Certificate) secret.Digest { return sha256.Sum256(c.Raw) }
+
+// find returns the root with this digest, or nil if the authority does not have it.
+func (t *Trust) find(d secret.Digest) *x509.Certificate {
+	a := t.Authority.Current()
+	for _, c := range append([]*x509.Certificate{a.Root}, a.Roots...) {
+		if rootDigest(c) == d {
+			return c
+		}
+	}
+	return nil
+}
+
+// Load implements rotation.Material. It returns the roots that the certificate authority has
+// already read from its files.
+func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+	s, err := t.Store.RotationState(context.Background(), wire.MaterialTrust)
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	value := rootDigest(t.Authority.Current().Root)
+	if usesSystemRoots(s) {
+		value = systemRoots
+	}
+	primary, secondary = loaded(s, value, t.has)
+	return primary, secondary, func() {}, nil
+}
+
+// Make implements rotation.Material. It returns the version and digest of the new root in the rotation's signed
+// statement. It does not create the root; "planed ca new-root" must already have done that.
+func (t *Trust) Make(version int64) (rotation.Holding, error) {
+	h, err := made(t.Store, wire.MaterialTrust, version)
+	if err == nil && !t.has(h.Digest) {
+		return h, errors.New("the plane's host no longer has the new root that the signed statement names; run planed ca new-root to create one")
+	}
+	return h, err
+}
+
+// Apply implements rotation.Material. In the narrow step, the plane stops trusting the retired
+// root.
+func (t *Trust) Apply(s rotation.State) (versions []int64) {
+	living := []rotation.Holding{{Version: s.Version, Digest: s.Digest}}
+	if s.Running() {
+		living = []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
+	}
+	known := map[int64]secret.Digest{}
+	var retired []*x509.Certificate
+	for _, h := range living {
+		known[h.Version] = h.Digest
+		switch {
+		case !t.has(h.Digest):
+		case s.Accepts(h.Version, h.Digest):
+			versions = append(versions, h.Version)
+		case s.Running() && s.Run.Step == wire.StepNarrow && s.Run.FromDigest != systemRoots && s.Run.ToDigest != systemRoots:
+			retired = append(retired, t.find(h.Digest))
+		}
+	}
+	t.byNumber.Store(&known)
+	t.now.Store(nowOf(s))
+	if !slices.EqualFunc(retired, t.retired, (*x509.Certificate).Equal) {
+		if err := t.Authority.Retire(retired); err != nil {
+			return nil // the retired roots are still trusted, so Prove will fail and the engine will report this
+		}
+		t.retired = retired
+	}
+	return versions
+}
+
+func (t *Trust) digest(version int64) secret.Digest {
+	if m := t.byNumber.Load(); m != nil {
+		return (*m)[version]
+	}
+	return secret.Digest{}
+}
+
+// Prove checks that the plane's server and machine certificates verify against the remaining root alone, as
+// they must after the rotation. It also checks that the retired root is no longer trusted.
+func (t *Trust) Prove(_ context.Context, retired int64) error {
+	a := t.Authority.Current()
+	target := t.digest(t.now.Load().Version)
+	if target == systemRoots {
+		return nil // only a machine can tell what its system trusts, and each has tested that
+	}
+	kept := t.find(target)
+	if kept == nil {
+		return errors.New("the new root is missing")
+	}
+	if err := a.Try(t.Time(), kept); err != nil {
+		return fmt.Errorf("cannot verify certificates when only the new root is trusted: %w", err)
+	}
+	if old := t.find(t.digest(retired)); old != nil && slices.ContainsFunc(a.Trusted(), old.Equal) {
+		return fmt.Errorf("%s is still trusted", ca.Pin(old))
+	}
+	return nil
+}
+
+// Erase makes the root of the given version the only root of the plane.
+func (t *Trust) Erase(keep int64) error {
+	next, err := datadir.NextRoot(t.Dir)
+	switch {
+	case err != nil || next == nil:
+	case rootDigest(next) == t.digest(keep):
+		err = datadir.UseNextRoot(t.Dir)
+	default:
+		err = datadir.DropNextRoot(t.Dir)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot install the root: %w", err)
+	}
+	return t.Authority.Retire(t.retired)
+}
+
+// Only reports whether the CA's only root is the one with the given version.
+func (t *Trust) Only(version int64) bool {
+	next, err := datadir.NextRoot(t.Dir)
+	value := t.digest(version)
+	return err == nil && next == nil && (value == systemRoots || value == rootDigest(t.Authority.Current().Root))
+}
+
+// InUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.
+func (t *Trust) InUse(s rotation.State) string {
+	if usesSystemRoots(s) {
+		return wire.SystemRoots
+	}
+	return string(ca.EncodeCert(t.Authority.Current().Root))
+}
+
+// Check returns an error if a rotation from the state s to the roots in the statement could not succeed.
+func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
+	if st.RootsPEM == wire.SystemRoots {
+		if usesSystemRoots(s) {
+			return errors.New("the machines already trust the system's roots")
+		}
+		return t.Planes(st)
+	}
+	root, err := rootOf(st)
+	if err != nil {
+		return err
+	}
+	a := t.Authority.Current()
+	if root.Equal(a.Root) && usesSystemRoots(s) {
+		return t.Planes(st)
+	}
+	if root.Equal(a.Root) {
+		return errors.New("the plane already uses this root")
+	}
+	next, err := datadir.NextRoot(t.Dir)
+	if err != nil {
+		return err
+	}
+	if next == nil || !next.Equal(root) || !slices.ContainsFunc(a.Roots, root.Equal) {
+		return fmt.Errorf("the plane does not present a certificate issued by the root %s; run planed ca new-root on the plane's host, then send SIGHUP to the plane", ca.Pin(root))
+	}
+	return t.Planes(st)
+}

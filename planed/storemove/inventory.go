@@ -1,0 +1,80 @@
+package storemove
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"hash"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// Count is the number of records of one kind in the source store and in the target store.
+type Count struct {
+	Table  string `json:"table"`
+	Source int64  `json:"source"`
+	Target int64  `json:"target"`
+}
+
+// inventory counts and hashes the records of a dump, and verifies its audit chain.
+type inventory struct {
+	counts map[ledger.Table]int64
+	sums   map[ledger.Table]hash.Hash
+	head   wire.AuditHead
+}
+
+var tables = append([]ledger.Table{ledger.Machines, ledger.Audit, ledger.Requests, ledger.Facts}, ledger.Tables...)
+
+// watch resets the inventory and wraps d, so that each dumped record is added to the inventory.
+func (v *inventory) watch(d ledger.Dump) ledger.Dump {
+	*v = inventory{map[ledger.Table]int64{}, map[ledger.Table]hash.Hash{}, audit.Genesis}
+	for _, table := range tables {
+		v.sums[table] = sha256.New()
+	}
+	return func(ctx context.Context, f func(ledger.Item) error) error {
+		return d(ctx, func(item ledger.Item) error {
+			if err := v.add(item); err != nil {
+				return fault.New(fault.Failure, "inconsistent", "the store is inconsistent: %w", err).WithHint("run planed check; the store was not migrated")
+			}
+			return f(item)
+		})
+	}
+}
+
+func (v *inventory) add(item ledger.Item) error {
+	v.counts[item.Table]++
+	fmt.Fprintf(v.sums[item.Table], "%d %d %d %s%s", item.Heard, len(item.Key), len(item.Value), item.Key, item.Value)
+	switch {
+	case item.Table == ledger.Facts && string(item.Key) == ledger.FactPruned:
+		return json.Unmarshal(item.Value, &v.head)
+	case item.Table == ledger.Audit:
+		e, err := ledger.DecodeEntry(item.Value)
+		if err == nil {
+			v.head, err = audit.Next(v.head, e)
+		}
+		return err
+	}
+	return nil
+}
+
+// compare checks that the target store contains exactly the records that were read from the source.
+func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) error {
+	var got inventory
+	if err := got.watch(target)(ctx, func(ledger.Item) error { return nil }); err != nil {
+		return err
+	}
+	for _, table := range tables {
+		c := Count{string(table), v.counts[table], got.counts[table]}
+		if !bytes.Equal(v.sums[table].Sum(nil), got.sums[table].Sum(nil)) {
+			return fmt.Errorf("the copy of the table %s differs from its source (the source has %d records, and the copy has %d)", table, c.Source, c.Target)
+		}
+		r.Tables = append(r.Tables, c)
+	}
+	r.Head = &got.head
+	return nil
+}

@@ -1,0 +1,287 @@
+// Package storemove moves the store of a plane from its file to PostgreSQL, and back.
+//
+// # Why only one store is live at a time
+//
+// An outdated copy would accept machines that were deleted since. So the source is closed for good before the
+// target opens, and a random token ties the two steps together:
+//
+//	To PostgreSQL                            To the file
+//	1. set "arriving", with the token        1. set "leaving", with the token
+//	2. copy and compare                      2. copy to a file fenced with the token, and compare
+//	3. fence the file with the token         3. set "left", with the token
+//	4. set "live"                            4. remove the fence
+//
+// The quoted names are values of postgres.State. A fenced file has a mark that stops any planed from serving it.
+//
+// After an interruption before step 3, the source has all data, and the next run starts again with a new token.
+// After step 3, both sides have the same token, and the next run does only step 4.
+//
+// The package must not know the command line or a running plane.
+package storemove
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/postgres"
+)
+
+// Schema is the JSON schema name of Report.
+const Schema = "fleet.plane-migrated/v1"
+
+// Report is the result of a migration.
+type Report struct {
+	Schema string `json:"schema"`
+	Store  string `json:"store"` // where the plane is now: "postgres" or "file"
+	// Tables and Head are unset if this run only completed an interrupted migration that had already copied the
+	// records.
+	Tables []Count         `json:"tables"`
+	Head   *wire.AuditHead `json:"audit_head"`
+}
+
+// Options are the options of ToPostgres and ToFile.
+type Options struct {
+	Dir     string
+	DSNFile string
+	// Pause asks a running plane to release its store. It is called only after connecting to the database has
+	// succeeded.
+	Pause func(context.Context) error
+
+	interrupt func() error // for tests: called between two steps
+}
+
+// move holds the state of one call to ToPostgres or ToFile.
+type move struct {
+	Options
+	path   string // path of the bbolt file
+	db     *postgres.Database
+	status postgres.Status
+	report Report
+}
+
+// ToPostgres moves the plane from its file to an empty database.
+func ToPostgres(ctx context.Context, o Options) (*Report, error) {
+	return run(ctx, o, "postgres", (*move).toPostgres)
+}
+
+// ToFile moves the plane from its database to the file in the data directory.
+func ToFile(ctx context.Context, o Options) (*Report, error) {
+	return run(ctx, o, "file", (*move).toFile)
+}
+
+func run(ctx context.Context, o Options, to string, f func(*move, context.Context) error) (*Report, error) {
+	db, err := datadir.Connect(o.Dir, o.DSNFile)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	unlock, err := datadir.LockMove(ctx, o.Dir)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	m := &move{Options: o, db: db, path: filepath.Join(o.Dir, datadir.FileStore), report: Report{Schema: Schema, Store: to, Tables: []Count{}}}
+	if m.status, err = db.Status(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
+		return nil, refuse("%s", err)
+	} else if err != nil {
+		return nil, err
+	}
+	if err = f(m, ctx); err != nil && fault.Of(err).Hint == "" {
+		err = fault.Of(err).WithHint("nothing is lost; fix the cause of this error and run the same command again")
+	}
+	return &m.report, err
+}
+
+func refuse(format string, args ...any) *fault.Error {
+	return fault.New(fault.Refused, wire.CodeConflict, format, args...)
+}
+
+// steps runs the steps until one fails.
+func (m *move) steps(all ...func() error) error {
+	for _, step := range all {
+		err := step()
+		if err == nil && m.interrupt != nil {
+			err = m.interrupt()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *move) set(ctx context.Context, state postgres.State, token string) error {
+	to := postgres.Status{State: state, Token: token}
+	err := m.db.Set(ctx, m.status, to)
+	if err == nil {
+		m.status = to
+	}
+	return err
+}
+
+// openFile opens a bbolt file. It waits up to a minute for a running plane to release the file.
+func openFile(ctx context.Context, path string) (*bolt.Store, error) {
+	for end := time.Now().Add(time.Minute); ; {
+		s, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true, Fenced: true}) // waits a second for the lock
+		if !errors.Is(err, bolt.ErrInUse) || ctx.Err() != nil || time.Now().After(end) {
+			return s, err
+		}
+	}
+}
+
+func (m *move) toPostgres(ctx context.Context) error {
+	used, err := datadir.DSNFile(m.Dir)
+	moved := refuse("the plane in %s has already moved to another database", m.Dir).
+		WithHint("first move it back with planed migrate --to %s; if that database is lost, see planed help restore", command.Quote(m.Dir))
+	switch state := m.status.State; {
+	case err != nil:
+		return err
+	case state == postgres.Live && used != "":
+		if same, err := m.sameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
+			return cmp.Or[error](err, moved)
+		}
+		return datadir.SetDSNFile(m.Dir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
+	case state == postgres.Empty && used != "":
+		return moved
+	case state != postgres.Empty && state != postgres.Arriving:
+		return refuse("the database is not empty: it already holds this plane's data, or an outdated copy of it").WithHint("create a new database; planed never overwrites one")
+	}
+	if err := m.Pause(ctx); err != nil {
+		return err
+	}
+	file, err := openFile(ctx, m.path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	token := file.Token()
+	if token == "" {
+		token = rand.Text()
+		var source inventory
+		err = m.steps(
+			func() error { return m.set(ctx, postgres.Arriving, token) },
+			func() error { return m.db.Load(ctx, token, source.watch(file.Dump)) },
+			func() error { return source.compare(ctx, m.db.Dump, &m.report) },
+			func() error { return file.Fence(token) })
+	} else if token != m.status.Token {
+		err = moved
+	}
+	if err != nil {
+		return err
+	}
+	return m.steps(
+		func() error { return datadir.SetDSNFile(m.Dir, m.DSNFile) },
+		func() error { return m.set(ctx, postgres.Live, token) })
+}
+
+func (m *move) toFile(ctx context.Context) error {
+	used, err := datadir.DSNFile(m.Dir)
+	switch state := m.status.State; {
+	case err != nil:
+		return err
+	case state == postgres.Empty || state == postgres.Arriving:
+		return refuse("%s", postgres.ErrEmpty).WithHint("check the connection string in %s", command.Quote(m.DSNFile))
+	case used == "" && state == postgres.Left:
+		return nil
+	case used == "":
+		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("name the data directory of a replica")
+	}
+	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
+	// which could bring deleted machines back.
+	if same, err := m.sameDSN(used); !same {
+		return cmp.Or[error](err, refuse("the connection string in --postgres-dsn-file is not the one that the plane uses").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
+	}
+	if err := m.Pause(ctx); err != nil {
+		return err
+	}
+	if m.status.State != postgres.Left {
+		token := rand.Text()
+		err := m.steps(
+			func() error { return m.set(ctx, postgres.Leaving, token) },
+			func() error {
+				err := m.fetch(ctx, token)
+				if err != nil {
+					m.set(context.WithoutCancel(ctx), postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
+				}
+				return err
+			},
+			func() error { return m.set(ctx, postgres.Left, token) })
+		if err != nil {
+			return err
+		}
+	}
+	return m.steps(func() error { return m.unfence(ctx) }, func() error { return datadir.SetDSNFile(m.Dir, "") })
+}
+
+// fetch copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
+// completes.
+func (m *move) fetch(ctx context.Context, token string) error {
+	switch old, err := bolt.FenceOf(m.path); {
+	case err == nil && old == "" || errors.Is(err, bolt.ErrInUse):
+		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it to another place")
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it to another place")
+	}
+	if err := durable.SweepFile(m.path); err != nil {
+		return err
+	}
+	tmp, err := durable.CreateTemp(m.Dir, datadir.FileStore)
+	if err != nil {
+		return err
+	}
+	tmp.Close()
+	defer os.Remove(tmp.Name())
+	var source inventory
+	if err := bolt.Build(ctx, tmp.Name(), token, source.watch(m.db.Dump)); err != nil {
+		return err
+	}
+	file, err := openFile(ctx, tmp.Name())
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(source.compare(ctx, file.Dump, &m.report), file.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp.Name(), m.path); err != nil {
+		return err
+	}
+	return durable.SyncDir(m.Dir)
+}
+
+func (m *move) unfence(ctx context.Context) error {
+	elsewhere := refuse("the plane no longer uses this database, but its store was not moved to %s", m.Dir).
+		WithHint("use the same data directory as in the earlier migration or restore")
+	file, err := openFile(ctx, m.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return elsewhere
+	} else if err != nil {
+		return err
+	}
+	defer file.Close()
+	if token := file.Token(); token != "" && token != m.status.Token {
+		return elsewhere
+	}
+	return file.Fence("")
+}
+
+// sameDSN reports whether the given file contains the same connection string as m.DSNFile.
+func (m *move) sameDSN(file string) (bool, error) {
+	theirs, err := postgres.ReadDSN(file)
+	if err != nil {
+		return false, err
+	}
+	ours, err := postgres.ReadDSN(m.DSNFile)
+	return ours.Digest() == theirs.Digest(), err
+}
