@@ -77,20 +77,19 @@ func (c *Client) labelsOf(machine string) (map[string]string, error) {
 	return entry.Labels, err
 }
 
-// hasLabelWindow reports whether releasestate.WindowLabel applies to a machine's order, unless the command has --window.
+// hasLabelWindow reports whether a machine's order either follows or overrides releasestate.WindowLabel. For a release, the
+// planner has decided that, and reports the overrides itself.
 func (j *Job) hasLabelWindow(machine string) bool {
 	w := &j.Work
 	if w.Release != nil {
-		return j.Updates[machine]
+		return j.LabelWindows[machine]
 	}
 	return w.Phases != nil && w.Phases.Reboot && !w.Repair
 }
 
-// followsLabel reports whether a machine's order gets the window of that label. The label outranks the window of a
-// version, whose publisher may never have seen the label.
-func (j *Job) followsLabel(machine string) bool {
-	keepsOwnWindow := j.Work.Release == nil && !j.Work.Window.IsZero()
-	return j.hasLabelWindow(machine) && !j.WindowChosen && !keepsOwnWindow
+// hasOwnWindow reports whether a run outside a release has --window, or repeats a run that had it.
+func (j *Job) hasOwnWindow() bool {
+	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
 }
 
 // readWindowLabels gives each addressee the window of its label.
@@ -103,7 +102,7 @@ func (p *Plan) readWindowLabels() error {
 		if err != nil {
 			return err
 		}
-		if !a.job.followsLabel(a.ID) {
+		if a.job.hasOwnWindow() {
 			a.overridesLabel = releasestate.OverridesWindow(labels, a.job.Work.Window)
 			continue
 		}

@@ -51,8 +51,8 @@ type Job struct {
 	ExpiryChosen bool
 	// WindowChosen means that the command has its own --window, which can be "any".
 	WindowChosen bool
-	// Updates has the IDs of the machines in service whose version a release changes. Only those wait for their labels.
-	Updates map[string]bool
+	// LabelWindows has the IDs of the machines whose orders of a release get the window in their labels.
+	LabelWindows map[string]bool
 	// Bases has what the plane keeps with the orders of a release, by machine ID. It needs wire.FeatureBases.
 	Bases map[string]*wire.OrderBasis
 	// SecretEnv means that an unconfirmed machine must not get the variables.

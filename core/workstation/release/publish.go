@@ -19,7 +19,6 @@ type Draft struct {
 	Job        batch.Job // without machines
 	Each       batch.EachDir
 	Pacing     func(machines int) wire.Pacing
-	AcceptGap  bool // publish although the depot lacks a version
 	HasEnvFile bool
 }
 
@@ -31,22 +30,22 @@ func (b *Book) checkDraft(ctx context.Context, draft Draft) error {
 			return err
 		}
 	}
-	if draft.Only {
-		if err := b.shelf.RequireFull(r, "--only"); err != nil {
+	own, err := b.shelf.OwnKey(r)
+	switch {
+	case err == nil:
+		if err := draft.CheckOnly(own); err != nil {
 			return err
 		}
+		err = draft.CheckGaps(r, own)
+	case draft.Only || r.CheckComplete() == nil:
+		return err
+	case !draft.AcceptGap: // the gap is reported before an unusable key
+		err = r.CheckComplete()
 	}
-	missing := r.CheckComplete()
-	if missing != nil && draft.AcceptGap {
-		missing = b.shelf.RequireFull(r, "--accept-gap")
-	}
-	if missing == nil {
+	if err == nil {
 		return nil
 	}
-	if own, err := b.shelf.OwnKey(r); err == nil && own.Kind() != wire.SignerFull && r.HasRings {
-		missing = r.AskMember(missing)
-	}
-	return cmp.Or(b.shelf.CheckMaySeal(ctx), missing) // an old list of the team also explains a gap
+	return cmp.Or(b.shelf.CheckMaySeal(ctx), err) // an old list of the team also explains a gap
 }
 
 // PlanPublish plans to store a version and submit its batch. If the draft repeats a current version, the plan only adds what

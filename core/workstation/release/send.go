@@ -88,11 +88,10 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		job.Files = s.draftFiles
 	}
 	job.SecretEnv = v.Content.HasSecretEnv()
-	job.WindowChosen = d.WindowChosen
-	job.Updates = map[string]bool{}
+	job.LabelWindows = map[string]bool{}
 	job.Bases = map[string]*wire.OrderBasis{}
 	for _, m := range d.Machines {
-		job.Updates[m.ID] = d.HasLabelWindow(r, m)
+		job.LabelWindows[m.ID] = d.TakesLabelWindow(r, m)
 		if r.PlaneHasBases {
 			job.Bases[m.ID] = d.Basis(r, m)
 		}

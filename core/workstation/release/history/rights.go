@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -80,6 +81,14 @@ func mayWrite(key wire.Signer, release, kind string) bool {
 
 // IsFull reports whether a key has no limits.
 func IsFull(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
+
+// RequireFull returns an error unless a key has all rights. "what" names the command or flag that needs them.
+func RequireFull(key teamlist.Key, what string) error {
+	if IsFull(key.Signer) {
+		return nil
+	}
+	return fault.New(fault.Refused, wire.CodeForbidden, "%s needs the key of a full member, and the key of %s is limited", what, key.Comment)
+}
 
 // WasFull reports whether a key belongs, or once belonged, to a full member.
 func (t Rights) WasFull(fingerprint string) bool {

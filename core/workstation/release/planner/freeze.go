@@ -65,13 +65,19 @@ func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) e
 	return nil
 }
 
-// HasLabelWindow reports whether the window in a machine's label applies to its order, unless the command has --window.
-func (d *Delivery) HasLabelWindow(r *history.Release, m *history.Machine) bool {
+// hasLabelWindow reports whether the window in a machine's label applies to its order, unless the command has --window.
+func (d *Delivery) hasLabelWindow(r *history.Release, m *history.Machine) bool {
 	return d.ChangesVersion() && !r.IsSettingUp(m)
 }
 
+// TakesLabelWindow reports whether a machine's order gets the window in its label, if it has that label. The label outranks the
+// window of the version, whose publisher may never have seen the label.
+func (d *Delivery) TakesLabelWindow(r *history.Release, m *history.Machine) bool {
+	return d.hasLabelWindow(r, m) && !d.WindowChosen
+}
+
 func (d *Delivery) followsLabel(r *history.Release, m *history.Machine) bool {
-	return d.HasLabelWindow(r, m) && m.Labels[releasestate.WindowLabel] != ""
+	return d.hasLabelWindow(r, m) && m.Labels[releasestate.WindowLabel] != ""
 }
 
 // VersionWindow returns the window of the work, unless the labels of all machines outrank it.
@@ -115,7 +121,7 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 		p.Warnings = append(p.Warnings, "no label delays the first set-up of "+exempt)
 	}
 	overridden := names(func(m *history.Machine) bool {
-		return d.WindowChosen && d.HasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
+		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
 	})
 	if overridden != "" {
 		p.AddDoubt(fmt.Sprintf("--window overrides %s of %s", releasestate.WindowLabel, overridden))

@@ -72,6 +72,7 @@ func TestWindowHolds(t *testing.T) { // R53
 		"but not a new label":                {"publish v2 a --window=any; label a fleet.window=sat; sync", "a loses v2 (window); a v2 sat"},
 		"a new label with that window":       {"publish v2 a --window=sat; label a fleet.window=sat; sync", ""},
 		"catching up overrides nothing":      {"publish v2 --window=sat; install b; expired a; sync", "a v2 sun"},
+		"no label, but a version's window":   {"publish v2 --window=sat; install a; expired b; sync", "b v2 sat"},
 		"the label ends":                     {"publish v2 a; label a fleet.window-; sync", "a loses v2 (window); a v2"},
 		"no basis, from cron":                {"publish v2 a; no-basis; label a fleet.window-; sync", ""},
 		"no basis, from a label":             {"publish v2 a; no-basis; label a fleet.window-; sync a", "a loses v2 (window); a v2"},

@@ -17,10 +17,11 @@ import (
 
 // Publication is what a person asks of fleet run --release, apart from the work.
 type Publication struct {
-	Version  string
-	Machines history.Selection
-	Only     bool   // machines outside the selection leave the release
-	Scope    []byte // see history.VersionDoc; only Repeated needs it
+	Version   string
+	Machines  history.Selection
+	Only      bool   // machines outside the selection leave the release
+	AcceptGap bool   // publish although the depot lacks a version
+	Scope     []byte // see history.VersionDoc; only Repeated needs it
 	Options
 }
 
@@ -136,6 +137,26 @@ func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*histor
 		return nil, fault.New(fault.Refused, wire.OrderNotAllowed, "the key of %s counts on no machine that matches %s", own.Comment, draft.Machines)
 	}
 	return machines, nil
+}
+
+// CheckOnly keeps a job from taking machines out of the release.
+func (draft Publication) CheckOnly(own teamlist.Key) error {
+	if !draft.Only {
+		return nil
+	}
+	return history.RequireFull(own, "--only")
+}
+
+// CheckGaps returns an error if the depot lacks a version, unless a full member accepts that.
+func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
+	missing := r.CheckComplete()
+	if missing != nil && draft.AcceptGap {
+		missing = history.RequireFull(own, "--accept-gap")
+	}
+	if missing != nil && !history.IsFull(own.Signer) && r.HasRings {
+		return r.AskMember(missing)
+	}
+	return missing
 }
 
 // CheckMayBringBack keeps a restarted job from undoing a member's rollback.

@@ -151,7 +151,7 @@ func (tm *team) send(d *Delivery) {
 		if d.Continues != nil {
 			o.ID += fmt.Sprint(".r", len(tm.secrets))
 		}
-		if label, _ := releasestate.Window(m.Labels); !d.WindowChosen && d.HasLabelWindow(r, m) {
+		if label, _ := releasestate.Window(m.Labels); d.TakesLabelWindow(r, m) {
 			o.Window = cmp.Or(label, o.Window)
 		}
 		entry, err := tm.seal(v, m, o.Basis)

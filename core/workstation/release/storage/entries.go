@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"maps"
 	"os"
 	"slices"
@@ -32,7 +31,7 @@ type EntrySet struct {
 
 	ByName map[string]history.Entry   // by the name of the machine, or by KEY=VALUE; nil until they are read
 	copies map[string]*wire.OrderEach // by copyTag; likewise
-	recent map[string]*wire.OrderEach // the copies that are younger than oneTimeFor
+	recent map[string]*wire.OrderEach // see history.CopiesDoc.IsRecent
 	// The next two have what the depot does not have yet.
 	Added     map[string]history.Entry
 	newCopies map[string]*wire.OrderEach
@@ -49,10 +48,6 @@ func copyTag(address order.Address, name string) string {
 	sum := sha256.Sum256([]byte(address.String() + "\x00" + name))
 	return hex.EncodeToString(sum[:16])
 }
-
-// oneTimeFor is how long a job passes on a copy for the address of an admission. A machine can read it for at least 31 days
-// after it has joined, which leaves a week for the order.
-const oneTimeFor = 24 * 24 * time.Hour
 
 // acceptedObjects returns the documents of one kind whose names show a key that may add entries.
 func (s *EntrySet) acceptedObjects(kind string) []history.Object {
@@ -75,7 +70,7 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 			continue
 		}
 		maps.Copy(s.copies, d.Doc.Copies)
-		if s.now.Sub(d.Doc.At) < oneTimeFor {
+		if d.Doc.IsRecent(s.now) {
 			maps.Copy(s.recent, d.Doc.Copies)
 		}
 	}
@@ -175,32 +170,30 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	if err := s.ReadCopies(ctx); err != nil {
 		return nil, "", err
 	}
-	if each := s.copyOf(to.Address, to.Name); each != nil {
-		return each, to.Name, nil
+	name, chosen, err := s.release.ChooseCopy(history.CopySearch{
+		Set:      s.SetID,
+		Name:     to.Name,
+		Labels:   to.Labels,
+		Unjoined: to.Unjoined,
+		Stored:   func(name string) history.Copy { return s.storedCopy(to, name) },
+		Entries: func() (map[string]history.Entry, error) {
+			err := s.ReadEntries(ctx)
+			return s.ByName, err
+		},
+	})
+	switch {
+	case err != nil:
+		return nil, "", err
+	case chosen == history.OwnCopy:
+		return s.copies[copyTag(to.Address, name)], name, nil
+	case chosen == history.AdmissionCopy:
+		return s.recent[copyTag(to.OneTime, name)], name, nil
 	}
-	if to.Unjoined == nil {
-		err = s.ReadEntries(ctx)
-	}
-	if to.Unjoined != nil || errors.Is(err, history.ErrNoTeamKey) {
-		name, err = orderspec.ChooseEntry(to.Name, to.Labels, func(name string) bool { return s.IsSealedFor(to, name) })
-		if err == nil {
-			each, err = s.storedCopy(to, name)
-		}
-		return each, name, err
-	}
-	if err == nil {
-		name, err = s.Choose(to.Name, to.Labels)
-	}
-	if err == nil {
-		each, err = s.sealCopy(to.Address, name)
-	}
+	each, err = s.sealCopy(to.Address, name)
 	return each, name, err
 }
 
 func (s *EntrySet) sealCopy(address order.Address, name string) (*wire.OrderEach, error) {
-	if each := s.copyOf(address, name); each != nil {
-		return each, nil
-	}
 	entry := s.ByName[name]
 	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, address)
 	if err != nil {
@@ -212,60 +205,24 @@ func (s *EntrySet) sealCopy(address order.Address, name string) (*wire.OrderEach
 	return each, nil
 }
 
-// copyOf returns nil if nobody has sealed the entry with this name for the address.
-func (s *EntrySet) copyOf(address order.Address, name string) *wire.OrderEach {
-	if each := s.copies[copyTag(address, name)]; each != nil && each.Name == s.EachName {
-		return each
+// storedCopy returns what the depot has of the entry with this name for a machine.
+func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.Copy {
+	fits := func(each *wire.OrderEach) bool { return each != nil && each.Name == s.EachName }
+	if fits(s.copies[copyTag(to.Address, name)]) {
+		return history.OwnCopy
 	}
-	return nil
+	switch tag := copyTag(to.OneTime, name); {
+	case fits(s.recent[tag]):
+		return history.AdmissionCopy
+	case fits(s.copies[tag]):
+		return history.ExpiredCopy
+	}
+	return history.NoCopy
 }
 
 // IsSealedFor reports whether a machine has a copy of the entry with this name, for its present address or its admission.
 func (s *EntrySet) IsSealedFor(to batch.EachReceiver, name string) bool {
-	return s.copyOf(to.Address, name) != nil || s.copyOf(to.OneTime, name) != nil
-}
-
-// Choose returns the name of a machine's entry. The entries must have been read.
-func (s *EntrySet) Choose(machine string, labels map[string]string) (string, error) {
-	exists := func(name string) bool { return s.ByName[name].Archive != nil }
-	name, err := orderspec.ChooseEntry(machine, labels, exists)
-	if err == nil && !exists(name) {
-		return "", s.errNoEntry(machine)
-	}
-	return name, err
-}
-
-// storedCopy returns a machine's entry for a command that cannot or must not seal a new copy.
-func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) (*wire.OrderEach, error) {
-	if each := s.copyOf(to.Address, name); each != nil {
-		return each, nil
-	}
-	if to.Unjoined != nil {
-		return nil, to.Unjoined
-	}
-	return s.copyForAdmission(copyTag(to.OneTime, name))
-}
-
-func (s *EntrySet) errNoEntry(name string) error {
-	nearMiss := orderspec.NearMiss(name, slices.Sorted(maps.Keys(s.ByName)))
-	step := remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder()
-	if s.Entries > s.release.Head() { // this command publishes the set, so a sync may find no version
-		step = remedy.Fix("add a file with the machine's name to the directory of --each, and publish again")
-	}
-	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).WithSteps(step)
-}
-
-// copyForAdmission returns the copy that a member sealed before the machine joined. A job cannot seal a new copy.
-func (s *EntrySet) copyForAdmission(tag string) (*wire.OrderEach, error) {
-	if each := s.recent[tag]; each != nil && each.Name == s.EachName {
-		return each, nil
-	}
-	if s.copies[tag] != nil && s.recent[tag] == nil {
-		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because the entry of %s was sealed for the machine's admission more than %d days ago",
-			s.release.Name, oneTimeFor/(24*time.Hour)).WithSteps(remedy.Fix("a full member seals it for the machine itself with", "release", "sync"))
-	}
-	return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
-		WithSteps(remedy.Fix("a full member does that with", "release", "sync"))
+	return s.storedCopy(to, name) != history.NoCopy
 }
 
 // Store writes the new entries and copies.

@@ -191,10 +191,10 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 // RequireFull returns an error unless the command's key has all rights.
 func (s *Shelf) RequireFull(r *history.Release, what string) error {
 	key, err := s.OwnKey(r)
-	if err == nil && key.Kind() != wire.SignerFull {
-		return fault.New(fault.Refused, wire.CodeForbidden, "%s needs the key of a full member, and the key of %s is limited", what, key.Comment)
+	if err != nil {
+		return err
 	}
-	return err
+	return history.RequireFull(key, what)
 }
 
 // CheckMaySeal returns an error if somebody who has left could open what seal returns.

@@ -1,0 +1,61 @@
+package history
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+)
+
+func TestChoiceOfCopy(t *testing.T) { // R53
+	type copies = map[string]Copy
+	damaged, withheld := errors.New("damaged"), errors.New("withheld")
+	for name, test := range map[string]struct {
+		set                  int64
+		entries              string
+		stored               copies
+		unreadable, unjoined error
+		entry                string
+		carries              Copy
+		refusal              string
+	}{
+		"the own copy needs no set":      {stored: copies{"a": OwnCopy}, unreadable: damaged, entry: "a", carries: OwnCopy},
+		"a label's copy does":            {stored: copies{"site=x": OwnCopy}, unreadable: damaged, refusal: "damaged"},
+		"a label's copy is used again":   {entries: "site=x", stored: copies{"site=x": OwnCopy}, entry: "site=x", carries: OwnCopy},
+		"the own entry outranks it":      {entries: "a site=x", stored: copies{"site=x": OwnCopy}, entry: "a"},
+		"a member seals after the join":  {entries: "a", stored: copies{"a": AdmissionCopy}, entry: "a"},
+		"two labels":                     {entries: "site=x role=kiosk", refusal: "matches the entries"},
+		"a former label":                 {entries: "site=y", stored: copies{"site=y": OwnCopy}, refusal: "release sync till --each"},
+		"no entry in a new set":          {set: 1, refusal: "publish again"},
+		"a job with a label's copy":      {unreadable: ErrNoTeamKey, stored: copies{"site=x": OwnCopy}, entry: "site=x", carries: OwnCopy},
+		"a job with an admission's copy": {unreadable: ErrNoTeamKey, stored: copies{"a": AdmissionCopy}, entry: "a", carries: AdmissionCopy},
+		"a job with an expired copy":     {unreadable: ErrNoTeamKey, stored: copies{"a": ExpiredCopy, "site=x": OwnCopy}, refusal: "24 days ago"},
+		"a job with two labels":          {unreadable: ErrNoTeamKey, stored: copies{"site=x": OwnCopy, "role=kiosk": OwnCopy}, refusal: "matches the entries"},
+		"a job with a former label":      {unreadable: ErrNoTeamKey, stored: copies{"site=y": OwnCopy}, refusal: "nobody has sealed"},
+		"no new copy before the join":    {entries: "a", unjoined: withheld, refusal: "withheld"},
+		"but a stored copy":              {unjoined: withheld, stored: copies{"site=x": OwnCopy}, entry: "site=x", carries: OwnCopy},
+	} {
+		t.Run(name, func(t *testing.T) {
+			entries := map[string]Entry{}
+			for _, name := range strings.Fields(test.entries) {
+				entries[name] = Entry{Archive: []byte("secret")}
+			}
+			r := &Release{Name: "till"}
+			entry, carries, err := r.ChooseCopy(CopySearch{
+				Set:      SetID{Entries: test.set},
+				Name:     "a",
+				Labels:   map[string]string{"site": "x", "role": "kiosk"},
+				Unjoined: test.unjoined,
+				Stored:   func(entry string) Copy { return test.stored[entry] },
+				Entries:  func() (map[string]Entry, error) { return entries, test.unreadable },
+			})
+			if entry != test.entry || carries != test.carries || (err == nil) != (test.refusal == "") {
+				t.Fatalf("got %q, copy %d, %v", entry, carries, err)
+			}
+			if f := fault.Of(err); f != nil && !strings.Contains(f.Msg+f.Hint, test.refusal) {
+				t.Errorf("want %q, got %s; %s", test.refusal, f.Msg, f.Hint)
+			}
+		})
+	}
+}
