@@ -33,7 +33,6 @@ type releaseOptions struct {
 	text            string
 	set             bool
 	only, acceptGap bool
-	yes             bool
 }
 
 func (o *releaseOptions) flags() command.Flags {
@@ -41,7 +40,6 @@ func (o *releaseOptions) flags() command.Flags {
 		command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set),
 		command.Bool(&o.only, "only", "take all other machines out of the release"),
 		command.Bool(&o.acceptGap, "accept-gap", "publish although the depot has lost a version of the release"),
-		releasecmd.YesFlag(&o.yes),
 	}
 }
 
@@ -103,7 +101,7 @@ func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ba
 	if selection.DryRun {
 		return endDryRun(ctx, c, selection, plan)
 	}
-	sent, err := releasecmd.Apply(ctx, c.Call, plan, opts.release.yes)
+	sent, err := releasecmd.Apply(ctx, c.Call, plan, opts.yes)
 	if err != nil {
 		return err
 	}

@@ -130,7 +130,11 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 	for _, name := range slices.Sorted(maps.Keys(later)) {
 		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, phrase.Names(later[name]))
 	}
-	members, err := o.Submit(ctx, request)
+	plan, err := prepare(ctx, c.Call, o, request, opts.yes)
+	if err != nil {
+		return err
+	}
+	members, err := o.Send(ctx, plan)
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,7 @@ type runOptions struct {
 	to      destination    // only for fleet run
 	detach  bool
 	group   bool
+	yes     bool
 	wait    bool // only for fleet order submit
 	// submitOnly is set for fleet order submit. Its orders do not wait for earlier ones and have the ID of their batch, and
 	// its results say whether they were submitted.
@@ -70,7 +71,7 @@ as this command.`,
 		Replaceable: true,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
-			opts.release.flags(),
+			opts.release.flags().With(releasecmd.YesFlag(&opts.yes)),
 			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
 			command.Flags{opts.to.flag()}.For("files"),
 			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
@@ -137,7 +138,7 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	}
 	request.About = &wire.BatchAbout{Kind: wire.KindRun, Selector: selection.Selector(), All: selection.All()}
 	if opts.submitOnly {
-		return submitAndList(ctx, c, client, selection, request, opts.wait)
+		return opts.submitAndList(ctx, c, client, selection, request)
 	}
 	if !opts.detach && !opts.idSet {
 		if err := checkOwnLimits(c, client, job); err != nil {
@@ -149,7 +150,11 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 			return fault.Usagef("cannot create the directory of --to: %w", err)
 		}
 	}
-	members, err := client.Submit(ctx, request)
+	plan, err := prepare(ctx, c.Call, client, request, opts.yes)
+	if err != nil {
+		return err
+	}
+	members, err := client.Send(ctx, plan)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/reach"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 )
@@ -55,7 +56,7 @@ command, or 255 if it did not run or fleet itself failed.`,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			opts.flags(0, "end the command after it has run for `D`"),
-			command.Flags{command.Bool(&opts.wait, "wait", "wait until the command has ended")},
+			command.Flags{command.Bool(&opts.wait, "wait", "wait until the command has ended"), releasecmd.YesFlag(&opts.yes)},
 			orderSubmitSpec.Flags(),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {

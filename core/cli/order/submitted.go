@@ -31,9 +31,9 @@ type submitted struct {
 	notBegun atomic.Bool
 }
 
-// submitAndList submits a batch, and prints one result for each machine. With "wait", a result is the end of the order.
-func submitAndList(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
-	plan, err := client.Prepare(ctx, request)
+// submitAndList submits a batch, and prints one result for each machine. With --wait, a result is the end of the order.
+func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request) error {
+	plan, err := prepare(ctx, c.Call, client, request, opts.yes)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func submitAndList(ctx context.Context, c *factory.Call, client *batchcmd.Client
 			orders = append(orders, e.Order)
 		}
 	}
-	if wait && len(orders) > 0 {
+	if opts.wait && len(orders) > 0 {
 		defer client.TryToFree(ctx, request.Batch)
 		stop := s.await(ctx, follow.New(c.Call, client.Results, orders))
 		defer stop()

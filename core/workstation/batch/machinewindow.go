@@ -155,21 +155,24 @@ func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) erro
 		WithSteps(remedy.Fix(advice), remedy.Fix("or start at once with --window any"))
 }
 
-// noteLabelWindows names the machines whose reboots follow or override their labels. A release says that in its plan.
+// OverriddenWindows returns the names of the machines that would reboot outside the window in their labels.
+func (p *Plan) OverriddenWindows() (names []string) {
+	for _, a := range withoutError(p.Addressees) {
+		if a.overridesLabel {
+			names = append(names, a.Label())
+		}
+	}
+	return names
+}
+
+// noteLabelWindows names the machines whose reboots follow their labels. A release says that in its plan.
 func (p *Plan) noteLabelWindows() {
-	var overridden []string
 	names := map[string][]string{}
 	for _, a := range withoutError(p.Addressees) {
-		if a.overridesLabel && a.job.Work.Release == nil {
-			overridden = append(overridden, a.Label())
-		}
 		if !a.labelWindow.IsZero() && a.job.Work.Release == nil {
 			words := a.Window().Describe(a.job.Work.NotBefore)
 			names[words] = append(names[words], a.Label())
 		}
-	}
-	if len(overridden) > 0 {
-		p.by.Progress.Notef("fleet: warning: --window overrides %s of %s", releasestate.WindowLabel, phrase.Names(overridden))
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
 		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.Names(names[words]), releasestate.WindowLabel, words)

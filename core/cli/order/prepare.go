@@ -1,0 +1,27 @@
+package order
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/releasecmd"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// prepare plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at a terminal.
+func prepare(ctx context.Context, c *command.Call, client *batchcmd.Client, request batch.Request, yes bool) (*batch.Plan, error) {
+	plan, err := client.Prepare(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	overridden := plan.OverriddenWindows()
+	if len(overridden) == 0 {
+		return plan, nil
+	}
+	doubt := fmt.Sprintf("--window overrides %s of %s", releasestate.WindowLabel, phrase.Names(overridden))
+	return plan, releasecmd.Confirm(ctx, c, []string{doubt}, yes)
+}
