@@ -127,7 +127,12 @@ func (opts eventsOptions) period(now time.Time) (since, until time.Time, err err
 
 // withReplaced adds the devices that had these names before. They have lost their labels, so no selector finds them.
 func withReplaced(ctx context.Context, client *planeclient.Client, ids []string, names map[string]bool, except string) ([]string, error) {
-	replaced := filteredMachines{client, wire.MachineFilter{Selector: naming.ReplacedLabel, Except: except}}
+	selector := naming.ReplacedLabel
+	// The plane tests only a label with a value, so any other selector downloads all machines.
+	if all := slices.Collect(maps.Keys(names)); len(all) == 1 && wire.CheckName(all[0]) == nil {
+		selector += "=" + all[0]
+	}
+	replaced := filteredMachines{client, wire.MachineFilter{Selector: selector, Except: except}}
 	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
 		if names[m.Labels[naming.ReplacedLabel]] && !slices.Contains(ids, m.ID) {
 			ids = append(ids, strings.Clone(m.ID))
