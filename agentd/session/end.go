@@ -6,16 +6,21 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/agentd/compat"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // shutdownFile is an empty file in a session's directory. It says that the machine began to shut down while the
 // session ran.
 const shutdownFile = "shutdown"
+
+// shutdownGrace is how long a person's sessions can delay a shutdown.
+const shutdownGrace = 5 * time.Second
 
 // exitKilled is the exit code that a shell reports after SIGKILL.
 const exitKilled = 137
@@ -223,32 +228,57 @@ func (m *Manager) sessionEnded(id string, order bool) {
 	m.SweepSoon()
 }
 
-// NoteShutdown records that the machine shuts down, if orders run and underway() says so. An order that is killed afterwards has the cause
-// wire.OrderShutDown. agentd must record this, because systemd kills the session hosts of a user's service without
-// warning.
+// NoteShutdown prepares the running sessions for a shutdown, if underway() says that there is one. agentd must do this,
+// because systemd kills the session hosts of a user's service without warning. An order that is killed afterwards has the
+// cause wire.OrderShutDown. Under systemd, the other sessions are told to end, and Close waits shutdownGrace for them.
 func (m *Manager) NoteShutdown(underway func(now time.Time) bool) {
-	running := m.runningOrders()
+	running := m.runningSessions()
 	if len(running) == 0 || !underway(time.Now()) {
 		return
 	}
 	for _, r := range running {
-		if err := shim.Mark(m.dirOf(r.ID), shutdownFile); err != nil {
-			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
+		switch {
+		case r.Order != "":
+			if err := shim.Mark(m.dirOf(r.ID), shutdownFile); err != nil {
+				m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
+			}
+		case m.Delegated: // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
+			m.background.Go(func() { m.endForShutdown(r) })
 		}
 	}
 }
 
-// runningOrders returns the records of the orders' sessions whose session host is or may be alive.
-func (m *Manager) runningOrders() (running []*record) {
+// endForShutdown tells a session to end, and waits until it has ended or shutdownGrace is over.
+func (m *Manager) endForShutdown(r *record) {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+	defer cancel()
+	err := m.cutOff(ctx, r, wire.OrderShutDown, "TERM")
+	if err == nil && r.PTY { // an interactive shell ignores SIGTERM
+		err = m.sendSignal(ctx, r, "HUP")
+	}
+	if err != nil && !errors.Is(err, ErrEnded) {
+		m.Log.Warn("cannot end session", "session", r.ID, "error", err)
+	}
+	for m.Outcome(r.ID).State == wire.SessionRunning && backoff.Sleep(ctx, watchEvery) {
+	}
+}
+
+// runningOrders is like runningSessions, but only for the sessions of orders.
+func (m *Manager) runningOrders() []*record {
+	return slices.DeleteFunc(m.runningSessions(), func(r *record) bool { return r.Order == "" })
+}
+
+// runningSessions returns the records of the sessions whose session host is or may be alive.
+func (m *Manager) runningSessions() (running []*record) {
 	ids, err := m.ids()
 	if err != nil {
-		m.Log.Warn("cannot find the running orders", "error", err)
+		m.Log.Warn("cannot find the running sessions", "error", err)
 	}
 	for _, id := range ids {
 		if shim.StateOf(m.dirOf(id)) == shim.Gone {
 			continue
 		}
-		if r, err := m.load(id); err == nil && r.Order != "" {
+		if r, err := m.load(id); err == nil {
 			running = append(running, r)
 		}
 	}

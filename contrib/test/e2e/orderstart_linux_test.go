@@ -30,12 +30,23 @@ func TestOrderWaitsForReboot(t *testing.T) {
 -p ExecStop='/bin/sh -c "until [ -e /run/flushed ]; do sleep 0.1; done"' true`)
 	w.must("fleet", "order", "submit", "box", "--id", "long", "--", "sh", "-c", `trap "exit 0" TERM; sleep 1001`)
 	w.waitForSleeps(h, 1001, 1)
+	w.detach("box", `trap "sleep 0.3; touch terminated; exit" TERM; sleep 1002 & wait`)
+	w.detach("box", `trap "" TERM; sleep 1002`)
+	w.must("fleet", "exec", "box", "-t", "--detach", "--", "sh", "-c", `trap "" TERM; trap ": >hung-up; exit" HUP; sleep 1002 & wait`)
+	w.waitForSleeps(h, 1002, 3)
 	w.must("fleet", "order", "submit", "box", "--id", "reboot", "--wait", "--", "sudo", "systemctl", "reboot")
 	w.must("fleet", "order", "submit", "box", "--id", "after", "--", "sh", "-c", `[ "$(systemctl is-system-running)" != stopping ]`)
 	w.awaitHeldByShutdown("after")
 	h.Exec(t.Context(), "root", "touch", "/run/flushed") // the reboot can end this command, so its result says nothing
 	w.must("fleet", "order", "wait", "after", "--timeout", longTimeout)
 	w.wantCutOff("long", wire.OrderShutDown)
+	w.sh(h, "dana", "cd; ls terminated hung-up")
+	w.poll("three sessions that the shutdown has ended", func() error {
+		if r := w.run("fleet", "sessions", "box"); strings.Count(r.out, "' (shutdown)") != 3 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
 }
 
 // awaitHeldByShutdown waits until the plane names the shutdown as the reason why an order waits.
