@@ -116,7 +116,10 @@ func (w *world) checkRepeatedCopy(h *lab.Host) {
 	for _, c := range copies {
 		w.fails(3, "not copied", "cp", "-r", c[0], c[1])
 	}
-	w.sh(h, "mo", "rm ~/site/fifo")
+	w.fails(3, "not copied", "cp", "-r", "box:site", "box:anew")
+	w.sh(h, "mo", "cd; rm -r anew site/fifo; mkdir anew; echo own >anew/small; touch -d '1 minute' anew anew/small")
+	w.shows("was replaced", "cp", "-r", "box:site", "box:anew")
+	w.sh(h, "mo", "cd; grep own anew/small && diff -r site anew/site")
 	w.sys("rm", w.dir+"/site/fifo")
 	for _, c := range copies {
 		w.shows(`"kept_bytes": 300004`, "cp", "-r", "--json", c[0], c[1])
@@ -124,5 +127,14 @@ func (w *world) checkRepeatedCopy(h *lab.Host) {
 	w.sh(h, "mo", "cd; diff -r site across && test ! -e up/site")
 	w.must("fleet", "cp", "-r", "box:site", "box:across")
 	w.sh(h, "mo", "cd; diff -r site across/site")
+	for range 3 {
+		w.must("fleet", "cp", "--no-mux", "box:site/small", "box:small")
+		w.must("fleet", "cp", "--no-mux", "box:site/small", w.dir)
+	}
+	for line := range strings.Lines(w.must("fleet", "sessions", "box", "--since", "1h")) {
+		if strings.Contains(line, "from site") && strings.Contains(line, "failed") {
+			w.t.Errorf("the sender has not got the result: %s", line)
+		}
+	}
 	w.shows("to /home/mo/across/site (\nsmall", "sessions", "box", "--since", "1h")
 }

@@ -267,10 +267,12 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	t := newTransfer(cp.call.Call, src, dst, cp.opts.recursive)
 	t.inPlace = cp.opts.inPlace
 	t.hidesProblems = cp.returnsProblem
-	cp.marks.apply(t)
+	cp.marks.apply(ctx, t)
 	result, err := t.run(ctx)
 	if err == nil && result.Directories == 0 && t.dst.placement == wire.TreeNamed {
 		t.mark.remove() // a later directory at DST is not from this copy
+	} else if err == nil && t.failed > 0 && result.Files > 0 {
+		t.mark.write(t.dst.placement + endSuffix) // t.begin has reported a mark that cannot be written
 	}
 	err = explainPattern(err, src, dst)
 	if f := fault.Of(err); f != nil {

@@ -1,6 +1,7 @@
 package file
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"os"
@@ -21,6 +22,8 @@ import (
 const (
 	marksDir = "unfinished-copies" // in the state directory
 	markLife = 30 * 24 * time.Hour
+	// endSuffix follows the placement in the mark of a copy that has reached its end, but has left files out.
+	endSuffix = " ended"
 )
 
 // copyMark is the path of the file that marks one source and one destination. The file has the copy's placement. A copy that
@@ -70,7 +73,7 @@ func (m *copyMarks) open(f *factory.Factory) {
 }
 
 // apply gives a transfer its mark, and makes it continue an unfinished copy.
-func (m *copyMarks) apply(t *transfer) {
+func (m *copyMarks) apply(ctx context.Context, t *transfer) {
 	if m.dir == "" {
 		return
 	}
@@ -79,9 +82,15 @@ func (m *copyMarks) apply(t *transfer) {
 	m.mu.Lock()
 	m.all = append(m.all, t.mark)
 	m.mu.Unlock()
-	placement := t.mark.read()
+	placement, reachedEnd := strings.CutSuffix(t.mark.read(), endSuffix)
 	t.resumes = placement != ""
 	if placement == wire.TreeNamed && t.dst.placement == "" {
+		hasOldTimes := reachedEnd || !t.inPlace // a file that is written in place gets its time last
+		if info, err := os.Stat(string(t.mark)); err == nil && hasOldTimes && t.dst.isReplaced(ctx, info.ModTime(), reachedEnd) {
+			t.resumes = false
+			t.note(fmt.Sprintf("%s was replaced after the unfinished copy, so this is a new copy into it", t.dst.word))
+			return
+		}
 		t.dst.placement = placement
 		t.note(fmt.Sprintf("continuing the unfinished copy of %s as %s", t.src.word, t.dst.word))
 	}

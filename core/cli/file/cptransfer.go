@@ -87,6 +87,8 @@ type copyAttempt func(ctx context.Context, again bool) (agentclient.CopyOutcome,
 // could expire too early, because each attempt first spends time comparing the files already copied.
 const uselessTries = 5
 
+const resumeHint = "run the same command again to resume the copy"
+
 // repeat makes a new attempt whenever the connection is lost.
 func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Result, error) {
 	var lastProgress time.Time
@@ -98,6 +100,8 @@ func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Re
 		switch {
 		case err == nil:
 			return outcome.Result, nil
+		case ctx.Err() != nil && (again || outcome.Begun):
+			return outcome.Result, fault.Of(ctx.Err()).WithHint(resumeHint)
 		case ctx.Err() != nil:
 			return outcome.Result, ctx.Err()
 		}
@@ -116,7 +120,7 @@ func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Re
 		}
 		if time.Since(lastProgress) > agentclient.DefaultPatience && useless >= uselessTries {
 			return outcome.Result, fault.New(fault.Unreachable, "agent_unreachable", "copy interrupted: %w", err).
-				WithHint("run the same command again to resume the copy")
+				WithHint(resumeHint)
 		}
 		if err := pauses.Wait(ctx); err != nil {
 			return outcome.Result, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os/exec"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,5 +46,44 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestInterruptedCopySaysHowToResume(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for begun, want := range map[bool]string{true: resumeHint, false: ""} {
+		_, err := new(transfer).repeat(ctx, func(context.Context, bool) (agentclient.CopyOutcome, error) {
+			return agentclient.CopyOutcome{Begun: begun}, ctx.Err()
+		})
+		if f := fault.Of(err); f.Exit != fault.Interrupted || f.Msg != "interrupted" || f.Hint != want {
+			t.Errorf("begun %t: %#v", begun, f)
+		}
+	}
+}
+
+func TestReplacedDestinationIsRecognized(t *testing.T) {
+	const old = "touch -t 200101010000 "
+	for _, c := range []struct {
+		script           string
+		reachedEnd, want bool
+	}{
+		{"touch new", false, true},
+		{"mkdir a; touch a/new", false, true},
+		{"true", true, true},
+		{"mkdir a; ln -s a link", false, false},
+		{"touch new .fleet-tmp-1", false, false},
+		{"mkdir a; touch new; " + old + "a/copied", true, false},
+		{"touch edited; " + old + ".", true, false},
+	} {
+		fill := exec.Command("sh", "-ec", c.script)
+		fill.Dir = t.TempDir()
+		if err := fill.Run(); err != nil {
+			t.Fatal(err)
+		}
+		end := copyEnd{resolved: fill.Dir}
+		if got := end.isReplaced(t.Context(), time.Now().Add(-time.Hour), c.reachedEnd); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
 	}
 }

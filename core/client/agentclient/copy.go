@@ -71,7 +71,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	}
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again, Resume: a.Resumes,
-		InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
+		AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
 		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err

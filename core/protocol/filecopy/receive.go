@@ -35,6 +35,8 @@ type ReceiveOptions struct {
 	Resume bool
 	// InPlace writes into existing files instead of replacing them.
 	InPlace bool
+	// AwaitsSender makes Run wait until the sender has the result, which is otherwise lost if this process ends at once.
+	AwaitsSender bool
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
 	// number of files and bytes written so far. Several goroutines call these functions.
 	Trouble  func(Problem)
@@ -184,6 +186,9 @@ func (r *Receiver) Run() (Result, error) {
 	r.mu.Unlock()
 	if err == nil {
 		r.main.put(func(b []byte) []byte { return appendJSON(b, Done, r.result) })
+		if r.o.AwaitsSender {
+			r.awaitHangUp()
+		}
 	} else if !told {
 		r.end(err)
 	}
@@ -196,6 +201,13 @@ func (r *Receiver) Run() (Result, error) {
 	r.tidy()
 	r.written.close()
 	return r.result, err
+}
+
+// awaitHangUp waits up to resultDelay for the sender to close the connection.
+func (r *Receiver) awaitHangUp() {
+	late := time.AfterFunc(resultDelay, func() { r.end(io.ErrClosedPipe) })
+	defer late.Stop()
+	io.Copy(io.Discard, r.main.in)
 }
 
 // tidy closes unfinished files and directories. It keeps a partial file only if it is worth resuming. If the

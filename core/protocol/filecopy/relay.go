@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"time"
 )
 
 // RelayOptions holds Relay's callbacks. They must be safe for concurrent use.
@@ -33,6 +34,11 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 			err = context.Cause(ctx)
 		}
 		end(err)
+	}
+	// The sender hangs up when it has the result. If this process ended earlier, the result could be lost on its way.
+	select {
+	case <-ctx.Done():
+	case <-time.After(resultDelay):
 	}
 	down.close() // close sends the result to the sender before it closes the connection
 	end(nil)

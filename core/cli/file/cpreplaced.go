@@ -1,0 +1,87 @@
+package file
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A copy gives its files the times of their sources, so they are older than its mark. A destination in which everything is
+// newer has been replaced. Inode numbers would not show that, because file systems reuse them at once.
+
+// maxListed limits how many directories a search reads.
+const maxListed = 32
+
+var errRemains = errors.New("the destination has remains of the copy")
+
+// isReplaced reports whether the destination has lost all that a copy wrote there at the given time. In doubt it returns
+// false. A copy that has not reached its end may have left only empty directories.
+func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd bool) bool {
+	if modified, err := e.modifiedAt(ctx); err != nil || !modified.After(copiedAt) {
+		return false
+	}
+	hasFiles := false
+	dirs := []string{e.resolved}
+	for i := 0; i < min(len(dirs), maxListed); i++ {
+		err := e.list(ctx, dirs[i], func(name string, isDir bool, modified time.Time) error {
+			switch {
+			case !modified.After(copiedAt), strings.HasPrefix(name, ".fleet-tmp-"):
+				return errRemains
+			case !isDir:
+				hasFiles = true
+			case len(dirs) < maxListed:
+				dirs = append(dirs, dirs[i]+"/"+name)
+			}
+			return nil
+		})
+		if err != nil {
+			return false
+		}
+	}
+	return hasFiles || reachedEnd
+}
+
+func (e copyEnd) modifiedAt(ctx context.Context) (time.Time, error) {
+	if e.isLocal() {
+		info, err := os.Stat(e.resolved)
+		if err != nil {
+			return time.Time{}, err
+		}
+		return info.ModTime(), nil
+	}
+	info, err := e.agent.Stat(ctx, e.resolved, true)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return info.ModifiedAt.Time, nil
+}
+
+// list calls each() for the files and directories in a directory at this end, until it returns an error.
+func (e copyEnd) list(ctx context.Context, dir string, each func(name string, isDir bool, modified time.Time) error) error {
+	if !e.isLocal() {
+		return e.agent.List(ctx, dir, func(f wire.FileInfo) error {
+			if len(f.Target) > 0 {
+				return nil
+			}
+			return each(string(f.Name), f.Type == wire.FileDirectory, f.ModifiedAt.Time)
+		})
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err == nil && entry.Type() != os.ModeSymlink {
+			err = each(info.Name(), info.IsDir(), info.ModTime())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
