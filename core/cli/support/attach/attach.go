@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/signal"
@@ -190,6 +191,8 @@ func localStreams(agent *reach.Agent, streams Streams) agentclient.Attachment {
 func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error {
 	machine := agent.Target.Name()
 	switch {
+	case errors.Is(cause, errHungUp):
+		return &command.Exit{Status: fault.Interrupted}
 	case OutputClosed(err):
 		agent.One.Notef("fleet: %s: the output pipe was closed; the session goes on", machine)
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
@@ -291,6 +294,9 @@ func awaitTransfer(ctx context.Context, transfer Transfer, local agentclient.Att
 	}
 }
 
+// errHungUp needs no message, because ssh ends its ProxyCommand with SIGHUP after each connection.
+var errHungUp = fmt.Errorf("hung up: %w", context.Canceled)
+
 // catchSignals handles interrupts as interrupt.Rule says, until stop() is called. The channel carries the name of a
 // signal for the remote command. Without streams.Signals, every interrupt disconnects.
 func catchSignals(c *command.Call, streams Streams, disconnect context.CancelCauseFunc) (forwarded <-chan string, stop func()) {
@@ -309,6 +315,8 @@ func catchSignals(c *command.Call, streams Streams, disconnect context.CancelCau
 				action := rule.Next(sig)
 				if action == interrupt.Forward && streams.forwards(c, sig) {
 					names <- strings.TrimPrefix(unix.SignalName(sig.(syscall.Signal)), "SIG")
+				} else if sig == syscall.SIGHUP && streams.HangUp {
+					disconnect(errHungUp)
 				} else if action != interrupt.Ignore {
 					disconnect(context.Canceled)
 				}
