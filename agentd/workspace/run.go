@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/text/printable"
 )
 
 const (
@@ -209,12 +210,22 @@ func (r *record) scriptCommand(what, text, file string) ([]string, error) {
 const notFoundStatus = 127
 
 // scriptFailure returns the error for a script that has run and failed.
-func scriptFailure(what, workspace string, err error, tail string) error {
+func scriptFailure(what, workspace string, err error, tail string) *wire.Refusal {
 	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, quoted(tail))
 	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
 		return failure.WithHint(`a script does not read your shell's profile, which adds ~/.local/bin or nvm to PATH; for such a tool, write in the script: "$SHELL" -lic 'TOOL ARGUMENTS'`)
 	}
 	return failure
+}
+
+// withRepairHint adds the ways around a prepare script that fails, because no command with -w can repair it.
+func (r *record) withRepairHint(failure *wire.Refusal) *wire.Refusal {
+	hint := "to replace the script, repeat fleet workspace create with another --prepare; " +
+		"to enter without the script, run: fleet shell MACHINE --dir " + printable.Shell(r.Path)
+	if failure.Hint != "" {
+		hint = failure.Hint + "; " + hint
+	}
+	return failure.WithHint(hint)
 }
 
 // writeScript writes a script to a new file in dir, and returns the path of the file.

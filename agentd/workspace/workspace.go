@@ -482,10 +482,10 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	if r.Prepare != "" {
 		tail, err := m.script(ctx, r, "prepare", r.Prepare, env)
 		if missing := new(wire.Refusal); errors.As(err, &missing) { // the script could not be started
-			return nil, nil, missing
+			return nil, nil, r.withRepairHint(missing)
 		}
 		if err != nil {
-			return nil, nil, scriptFailure("prepare", name, err, tail)
+			return nil, nil, r.withRepairHint(scriptFailure("prepare", name, err, tail))
 		}
 	}
 	return r.describe(), end, nil

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/command"
@@ -8,6 +9,7 @@ import (
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // uninstaller is one uninstall of a linked machine in progress.
@@ -50,7 +52,8 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return err
 	}
 	if !op.env.AcceptLostWork {
-		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, op.link.Machine, "") }
+		name := printable.Shell(cmp.Or(op.link.Name, op.link.Machine))
+		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, name, "") }
 		if err := op.progress.Require(ctx, "work", noWork); err != nil {
 			return err
 		}

@@ -52,5 +52,5 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 	if err == nil && !kept.Cleanup {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
-	return c.Show(agent.One.About(kept), err, nil)
+	return c.Show(agent.One.About(kept), explainBusy(ctx, agent, opts.name, err), nil)
 }

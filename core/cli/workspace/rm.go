@@ -68,7 +68,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	}
 	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env, Discard: discard})
 	if err != nil {
-		return err
+		return explainBusy(ctx, agent, opts.name, err)
 	}
 	if c.WantsJSON() {
 		return c.Print(agent.One.About(removed))
@@ -83,6 +83,32 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		noteKept(c.Call, agent.One.Label(), *kept)
 	}
 	return nil
+}
+
+// explainBusy names the running sessions in the hint, if the error says that the workspace is in use.
+func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err error) error {
+	if fault.CodeOf(err) != wire.CodeWorkspaceBusy {
+		return err
+	}
+	list, listErr := agent.Sessions(ctx)
+	if listErr != nil {
+		return err
+	}
+	var kills []string
+	for _, s := range list.Sessions {
+		if s.Workspace != workspace || s.State != wire.SessionRunning || !wire.IsSessionID(s.ID) {
+			continue
+		}
+		word := s.ID
+		if s.Own && wire.CheckSessionName(s.Name) == nil {
+			word = s.Name
+		}
+		kills = append(kills, command.Quote("fleet", "kill", agent.One.Label(), word))
+	}
+	if len(kills) == 0 {
+		return err
+	}
+	return fault.Of(err).WithHint("%s shows the sessions; to end them:\n%s", command.Quote("fleet", "sessions", agent.One.Label()), strings.Join(kills, "\n"))
 }
 
 // mayDiscard reports whether the person accepts the loss of unsaved work. It returns an error if the workspace is to stay.
@@ -116,6 +142,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 	default:
 		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
 		noteUnsaved(c, checkouts)
+		c.Notef("To look at it: %s", command.Quote("fleet", "shell", agent.One.Label(), "--dir", workspace.Path))
 	}
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")
 	if err != nil {
@@ -138,9 +165,10 @@ func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
 	}
 }
 
-// noteKept says where the files of a removed workspace are, and how to delete them.
+// noteKept says where the files of a removed workspace are, and how to save or delete them.
 func noteKept(c *command.Call, machine string, kept wire.KeptWorkspace) {
 	c.Notef("Its files stay until %s, or until the disk runs low, in %s", kept.Until.Shown(), kept.Path)
+	c.Notef("To push or move them: %s", command.Quote("fleet", "shell", machine, "--dir", kept.Path))
 	c.Notef("To delete them now: %s", command.Quote("fleet", "workspace", "rm", machine, kept.Name))
 }
 
