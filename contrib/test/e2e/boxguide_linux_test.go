@@ -15,6 +15,30 @@ git init -q -b main web.git; cd web.git; git commit -q --allow-empty -m first; g
 printf '#!/bin/sh\ncat ~/.config/tool/auth.json; echo\nexec systemd-socket-activate -l 127.0.0.1:3000 -a --inetd echo served\n' >long-job
 chmod +x long-job; git -c protocol.file.allow=always submodule -q add ../lib.git lib; git add .; git commit -qm job; git checkout -q main`
 
+// repairPrepare follows both hints for a prepare script that fails, and then the hint for kept work.
+const repairPrepare = `echo 'test ! -e broken' | fleet workspace create box trial --prepare -
+fleet exec box -w trial -- touch broken
+enter=$(fleet exec box -w trial -- true 2>&1 | sed -n 's/.*without the script, run: //p')
+echo 'rm broken; exit' | sh -c "$enter"
+fleet exec box -w trial -- touch broken
+echo true | fleet workspace create box trial --prepare -
+fleet exec box -w trial -- true
+fleet workspace rm box trial 2>said
+echo 'mv broken ~/saved; exit' | sh -c "$(sed -n 's/^To push or move them: //p' said)"
+fleet exec box -- rm saved
+sed -n 's/^To delete them now: //p' said | sh -e`
+
+// overviewAtTerminal lists the sessions of a linked machine, of one behind NAT, and of more and more absent ones.
+const overviewAtTerminal = `list() { env -u FLEET_NO_INPUT script -qc 'stty cols 200; fleet sessions --all' /dev/null </dev/null | tee listed; }
+fleet exec desk --via-depot --name night -- true
+fleet sessions --all 2>&1 | grep 'add --via-depot'
+rm -r .local/state/fleet/planes/*/meetings
+fleet admit away0 --out . >/dev/null 2>&1
+list; grep 'asking desk' listed; grep 'desk .* night' listed; grep 'box .* job' listed; grep 'has never checked in' listed
+test "$(ls .local/state/fleet/planes/*/meetings | grep -c m_)" = 1
+for n in 1 2 3 4 5 6 7 8; do fleet admit away$n --out . >/dev/null 2>&1; done
+list; grep 'add --via-depot' listed; ! grep night listed`
+
 func TestBoxGuideWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
@@ -43,6 +67,9 @@ mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
 
 	r.types("box", "Copy a tool's credentials")
 	r.types("box", "Start a long job")
+	onLaptop(`for verb in rm clean; do fleet workspace $verb box fix 2>&1 | grep 'fleet kill box job$'; done
+fleet uninstall box 2>&1 | grep 'fleet workspace ls box '`)
+	onLaptop(repairPrepare)
 	onLaptop("fleet mux stop") // the laptop is closed
 	for _, heading := range []string{"Attach again", "Forward its port"} {
 		onLaptop("exec >>seen 2>&1 </dev/null\n" + r.script("box", heading) + " &")
@@ -64,6 +91,10 @@ mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
 	for range 2 {
 		r.types("box", "Use an editor over SSH", "desk\n")
 	}
+	if said := onLaptop("ssh desk true 2>&1 | cat"); strings.Contains(said, "interrupted") {
+		t.Errorf("the ProxyCommand is not silent: %s", said)
+	}
+	onLaptop(overviewAtTerminal)
 	onLaptop(strings.Replace(first[1], " box ", " desk --via-depot --root /home/dana ", 1))
 	onLaptop("echo get fix/long-job | sftp -b - desk; echo new | ssh desk 'cat >fix/new'")
 	onLaptop(`export FLEET_VIA_DEPOT=1; fleet workspace rm desk fix; fleet workspace ls desk 2>&1 | sed -n 's/^To delete them now: //p' | sh -e`)

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/fanout"
+	"fleet.example/fleet/core/cli/support/meet"
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
@@ -84,6 +85,9 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 		if err := checkAllAtOnce(selection, "sessions --watch", machines); err != nil {
 			return err
 		}
+	}
+	if selection.Many() && !selection.DryRun {
+		ctx = meet.AllowFew(ctx, c, machines)
 	}
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listSessions(ctx, one, via, opts)
@@ -201,7 +205,7 @@ func remarks(s wire.Session) (text string) {
 	switch {
 	case s.Survivors:
 		text += " (" + s.CutOff + ", but some processes survive)"
-	case s.CutOff != "" && s.Exit != nil:
+	case s.CutOff != "" && (s.Exit != nil || s.State == wire.SessionGone):
 		text += " (" + s.CutOff + ")"
 	}
 	return text

@@ -4,6 +4,7 @@
 //
 //   - Without --via-depot, only a command at a terminal for one machine asks for a meeting. The machine has no link, or
 //     SSH refuses a team member's login. A wrong host key never leads to a meeting, and neither does a link through sudo.
+//     AllowFew extends this to the unlinked machines of a small selection.
 //   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
 //   - A command that has begun its work asks for another meeting only while a person attends it, and only if the last one
@@ -79,7 +80,7 @@ type meeter struct {
 
 // wantsMeeting reports whether the command meets a machine, instead of using its link.
 func wantsMeeting(ctx context.Context, c *factory.Call, m lookup.Machine) bool {
-	if cmdflags.MeetingOptionsOf(c.Call).ViaDepot {
+	if cmdflags.MeetingOptionsOf(c.Call).ViaDepot || isAllowed(ctx, m) {
 		return true
 	}
 	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
@@ -233,7 +234,9 @@ func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *localst
 	}
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
-		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool { return p.Meetings().Get(other.ID) != nil })
+		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool {
+			return !wantsMeeting(ctx, c, other) || p.Meetings().Get(other.ID) != nil
+		})
 	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
 		return nil, err
 	}
