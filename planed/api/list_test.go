@@ -95,6 +95,21 @@ func TestNamesAreCompletedAndResolved(t *testing.T) {
 	}
 }
 
+func TestPlaneFindsMachinesWithLaterList(t *testing.T) { // R46
+	w := listWorld(t, 3, nil)
+	body, err := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, SignerKinds: &wire.SignerKinds{Team: &wire.TeamReport{Number: 5}}})
+	must(t, err)
+	w.check(w.id, w.key, "instance=a; seq=1", string(body))
+	for _, word := range []string{w.id, "*"} {
+		for above, want := range map[string]int{"4": 1, "5": 0} {
+			found := fetch[wire.Resolved](w, "POST", wire.PathResolve+"?list_above="+above, `{"signers":true,"words":["`+word+`"]}`).Found
+			if len(found) != want || slices.ContainsFunc(found, func(r wire.ResolvedWord) bool { return r.Word != w.id }) {
+				t.Errorf("%s above %s: got %+v", word, above, found)
+			}
+		}
+	}
+}
+
 var badListQueries = []string{"limit=0", "limit=1001", "limit=x", "limit=1&after=web", "after=/m_aaaaaaaaaaaaaaaaaaaaaaaaaa", "match=a&limit=1",
 	"accepting=yes", "readiness=fine", "owner=a&owner=b", "color=red"}
 

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strconv"
 
@@ -73,12 +74,22 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	if len(req.Words) > wire.MaxResolve {
 		return bad(`"words" must have at most %d elements`, wire.MaxResolve)
 	}
+	above := c.r.URL.Query().Get("list_above")
+	if above != "" && slices.Equal(req.Words, []string{"*"}) {
+		all, err := a.Store.FindMachines(c.ctx(), store.Selection{}, wire.MachinePlace{}, math.MaxInt)
+		if err != nil {
+			return err
+		}
+		req.Words = nil
+		for _, place := range all {
+			req.Words = append(req.Words, place.ID)
+		}
+	}
 	for _, word := range req.Words {
 		if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
 			return bad("%.64q is not a machine ID or name", word)
 		}
 	}
-	above := c.r.URL.Query().Get("list_above")
 	number, err := strconv.ParseInt(above, 10, 64)
 	if above != "" && (err != nil || !req.Signers) {
 		return bad(`"list_above" must be a number, and needs "signers"`)

@@ -124,7 +124,7 @@ var parameters = map[string]string{
 	"accepting":      "`true` or `false`.",
 	"limit":          "The maximum number of results on this page.",
 	"after":          "The field `next` of the previous page. For the audit log, the number of the last entry read.",
-	"list_above":     "With signers, keeps only the machines whose list of members has a higher number.",
+	"list_above":     "With signers, keeps only the machines whose list of members has a higher number. The single word `*` then stands for all machines.",
 	"prefix":         "The start of the word.",
 	"machine":        "A machine ID.",
 	"id":             "The ID of an order or of a batch.",

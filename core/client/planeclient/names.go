@@ -71,8 +71,16 @@ func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.Mac
 }
 
 // SignersAhead is like Signers, but omits the machines whose list of members has at most this number. Older planes omit none.
+// The result can have further machines.
 func (c *Client) SignersAhead(ctx context.Context, ids []string, number int64) (map[string]wire.MachineSigners, error) {
-	return c.signers(ctx, ids, "?list_above="+strconv.FormatInt(number, 10))
+	const worthNaming = 100
+	query := "?list_above=" + strconv.FormatInt(number, 10)
+	if len(ids) > worthNaming {
+		if all, err := c.signers(ctx, []string{"*"}, query); err == nil { // an older plane refuses the word
+			return all, nil
+		}
+	}
+	return c.signers(ctx, ids, query)
 }
 
 func (c *Client) signers(ctx context.Context, ids []string, query string) (map[string]wire.MachineSigners, error) {
