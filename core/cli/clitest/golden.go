@@ -1,7 +1,6 @@
 package clitest
 
 import (
-	"flag"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -9,8 +8,6 @@ import (
 	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/cli/support/termtable"
 )
-
-var update = flag.Bool("update", false, "write the golden files anew")
 
 // Golden compares a text with the file testdata/NAME.golden.
 func Golden(t *testing.T, name, got string) {

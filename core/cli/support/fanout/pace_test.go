@@ -53,7 +53,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 				<-time.After(time.Second)
 				return Outcome{}, map[string]error{"f": io.EOF, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
 			}
-			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
+			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 			report := NewReport(factory.CallOf(call), machines, Layout{})
 			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
 			began := time.Now()

@@ -85,7 +85,7 @@ func (s *shelf) print(from int64) (printed string, err error) {
 	}
 	d := &Depot{Storage: s, Key: s.key, Plane: s, Address: address}
 	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
-	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out)}
+	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 	err = d.print(s.t.Context(), fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"}), "o", from)
 	return out.String(), err
 }
