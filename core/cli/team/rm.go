@@ -188,6 +188,10 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 		AddSteps(remedy.Remove("without --since", words...).Destroying("that member's access"))
 }
 
+// disconnectScript ends the SSH logins to the agent's account, which the team's keys share. It spares personal accounts, for
+// which the gateway asks sudo again. Only the process of a connection has "@" in its title. fleet's sessions survive that.
+const disconnectScript = `pkill -f "^sshd.*: $(id -un)@"; [ $? -le 1 ]`
+
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
 func (r *removeOptions) noteSudo(c *command.Call, p *localstate.Plane) {
 	if slices.ContainsFunc(planeops.KnownLinks(p), localstate.Link.Sudo) {
@@ -215,7 +219,8 @@ func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined
 	case wasConfined:
 		c.Notef("%sWhat %s's commands have changed on the machines stays.", commitFirst(v), opts.Name)
 	default:
-		c.Notef("%sSSH connections that are open stay open, also %s's.", commitFirst(v), opts.Name)
+		c.Notef("%sSSH connections that are open stay open, also %s's. Where the team shares the agent's account, this ends the logins to it:", commitFirst(v), opts.Name)
+		c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 		c.Notef("Shells and commands keep running. To list them: fleet sessions --all --running")
 		c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
 	}

@@ -191,7 +191,8 @@ func (r *removeOptions) noteLeftBriefly(c *command.Call, v *teamdir.View, wasCon
 		c.Notef("Check what %s's commands have changed on the machines, because fleet does not undo it.", r.Name)
 		return
 	}
-	c.Notef("End %s's open SSH connections to shared accounts.", r.Name)
+	c.Notef("End the SSH logins to shared accounts, which include %s's:", r.Name)
+	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 	c.Notef("Look for %s's shells, which still run: fleet sessions --all --running", r.Name)
 	c.Notef("Change the secrets that %s knew. Look for accounts, programs and keys in authorized_keys that %[1]s may have left on the machines.", r.Name)
 }
