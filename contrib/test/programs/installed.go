@@ -19,7 +19,7 @@ func IgnoreInstalled() { clipath.SystemRoot = emptySystem }
 
 // withEmptySystem extends the flags of go build so that they do for a program what IgnoreInstalled does for a test.
 func withEmptySystem(flags []string) []string {
-	const set = "-X fleet.example/fleet/core/system/agentpath/workstation.SystemRoot=" + emptySystem
+	const set = "-X fleet.example/fleet/core/system/clipath.SystemRoot=" + emptySystem
 	flags = slices.Clone(flags)
 	at := slices.Index(flags, "-ldflags")
 	if at < 0 {
