@@ -189,8 +189,8 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 }
 
 // disconnectScript ends the SSH logins to the agent's account, which the team's keys share. It spares personal accounts, for
-// which the gateway asks sudo again. Only the process of a connection has "@" in its title. fleet's sessions survive that.
-const disconnectScript = `pkill -f "^sshd.*: $(id -un)@"; [ $? -le 1 ]`
+// which the gateway asks sudo again. The title of a connection gets "@" with its first session. fleet's sessions survive that.
+const disconnectScript = `pkill -f "^sshd.*: $(id -un)(@| *$)"; [ $? -le 1 ]`
 
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
 func (r *removeOptions) noteSudo(c *command.Call, p *localstate.Plane) {

@@ -31,7 +31,7 @@ func AllowFew(ctx context.Context, c *factory.Call, machines []lookup.Machine) c
 	}
 	var allowed, awaited []string
 	for i, machine := range machines {
-		if machine.Link != nil {
+		if machine.Link != nil || machine.LeftOut != nil {
 			continue
 		}
 		row, err := client.Machine(ctx, machine.ID)

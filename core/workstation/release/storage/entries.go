@@ -156,7 +156,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 			return nil, fault.Usagef("the entries in %s are larger than %d MiB together", string(dir), maxEntriesBytes>>20)
 		}
 		if known, has := s.ByName[name]; !has {
-			s.ByName[name] = history.Entry{archive, rand.Text()}
+			s.ByName[name] = history.Entry{Archive: archive, Digest: rand.Text()}
 			s.Added[name] = s.ByName[name]
 		} else if !orderspec.SameEntry(known.Archive, archive) {
 			changed[name] = archive
