@@ -71,7 +71,7 @@ func (r *report) read(from io.Reader) error {
 func (r *report) takeOfPackage(e event) {
 	switch e.Action {
 	case "build-output", "output": // the last line has the time of the package
-		if e.Output != "PASS\n" && !strings.HasSuffix(e.Output, "[no test files]\n") {
+		if e.Output != "PASS\n" && e.Output != "testing: warning: no tests to run\n" && !strings.HasSuffix(e.Output, "[no test files]\n") {
 			fmt.Fprint(r.out, e.Output)
 		}
 	case "pass":
