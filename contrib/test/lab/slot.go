@@ -282,11 +282,16 @@ func Down(ctx context.Context, r Record) error {
 	if err := unix.Kill(r.Owner, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("cannot take lab %d down: %w", r.ID, err)
 	}
-	return Poll(ctx, func() error {
+	err = Poll(ctx, func() error {
 		now, err := os.ReadFile(filepath.Join(dir, "token"))
 		if err != nil || string(now) != string(token) {
 			return nil
 		}
 		return fmt.Errorf("cannot take lab %d down: its owner, process %d, still runs", r.ID, r.Owner)
 	})
+	if err != nil {
+		return err
+	}
+	// The token is not the last file that the owner's teardown removes. This one waits for its lock.
+	return teardown(ctx, dir, string(token))
 }

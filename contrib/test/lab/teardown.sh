@@ -6,7 +6,9 @@ dir=$1
 token=$2
 PATH=$PATH:/usr/sbin:/sbin
 
-exec 9<"$dir" 2>/dev/null || exit 0
+exec 2>/dev/null
+# Without "command", a missing directory would end the shell with an error.
+command exec 9<"$dir" || exit 0
 flock -w 60 9 || { echo "cannot lock $dir"; exit 1; }
 [ "$(cat "$dir/token" 2>/dev/null)" = "$token" ] || exit 0
 name=fleetlab-${dir##*/}
