@@ -61,7 +61,7 @@ func (f *Facts) untried(r planner.Summary) (items []Item) {
 	return items
 }
 
-// foreignEntries returns the items for the machines that still have the secret of a label that they have lost.
+// foreignEntries returns the items for the machines that still have the secret of a name or label that they have lost.
 func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	var withEntry, without []string
 	for _, m := range r.Machines {
@@ -73,11 +73,11 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 			without = append(without, m.Name)
 		}
 	}
-	what := "with a former label's entry of " + r.Name
+	what := "with a former name's or label's entry of " + r.Name
 	show := remedy.Look("", "release", "ls", r.Name)
 	if without != nil {
 		items = append(items, about("release_foreign_entry", what, without, show,
-			remedy.Fix("they need files for their present labels; run fleet release sync "+r.Name+" with --each and the directory that has them").By(f.Caller.member())))
+			remedy.Fix("they need files for their present names or labels; run fleet release sync "+r.Name+" with --each and the directory that has them").By(f.Caller.member())))
 	}
 	if withEntry != nil {
 		items = append(items, about("release_foreign_entry", what, withEntry, show, remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))

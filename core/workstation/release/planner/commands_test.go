@@ -46,7 +46,7 @@ func selectionOf(words []string) *history.Selection {
 // play runs commands with semicolons between them. It returns what the last command has done, or the code of its error.
 func (tm *team) play(story string) string {
 	commands := map[string]func(command) error{"publish": tm.publish, "promote": tm.promote, "back": tm.back, "retry": tm.retry,
-		"sync": tm.sync, "again": tm.again, "ls": tm.list, "label": tm.label, "set": tm.setVersion}
+		"sync": tm.sync, "again": tm.again, "ls": tm.list, "label": tm.label, "rename": tm.rename, "set": tm.setVersion}
 	for line := range strings.SplitSeq(story, ";") {
 		words := strings.Fields(line)
 		if len(words) == 0 {
@@ -291,6 +291,11 @@ func (tm *team) label(c command) error {
 	return nil
 }
 
+func (tm *team) rename(c command) error {
+	tm.machine(c.words[0]).Name = c.words[1]
+	return nil
+}
+
 // setVersion takes the number of a revision, and a state or one of the words below.
 func (tm *team) setVersion(c command) error {
 	r, v := tm.r, tm.revision(c.words[0])
@@ -339,6 +344,8 @@ func (tm *team) changeMachines(c command) {
 			tm.finish(m, 0)
 		case "fail":
 			tm.finish(m, 1)
+		case "own-id": // otherwise a former name still selects the machine, as its ID
+			m.ID = "m_" + name
 		case "crash":
 			for i := range m.Report.Has {
 				m.Report.Has[i].Unhealthy = true

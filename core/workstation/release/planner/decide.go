@@ -58,7 +58,7 @@ const (
 	NotSelected      Reason = "the machine's labels no longer call for it"
 	VersionCancelled Reason = "the version was cancelled or taken back"
 	Frozen           Reason = "the machine is frozen"
-	ForeignEntry     Reason = "its entry belongs to a label that the machine has lost"
+	ForeignEntry     Reason = "its entry belongs to a name or label that the machine has lost"
 	ReplacedEntry    Reason = "its entry was replaced"
 	OtherWindow      Reason = "the machine has another window"
 	OtherAuthor      Reason = "the version has another author"
@@ -74,7 +74,7 @@ const (
 )
 
 // Disputed is the reason for leaving a machine alone.
-const Disputed Reason = "the plane has other labels for the machine than this computer"
+const Disputed Reason = "the plane has another name or other labels for the machine than this computer"
 
 // Decision is one action on one machine.
 type Decision struct {

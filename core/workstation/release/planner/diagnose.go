@@ -42,7 +42,7 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 		case r.InheritedVersion(m.Machine) != "" && r.FrozenAt(m.Machine) == nil && !shown.OnItsWay:
 			shown.Obstacle = errFrozenEmpty(r, m.Machine)
 		case missesCopy(r, m) && !shown.OnItsWay:
-			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the entry of its new label"))
+			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the entry of its new label or name"))
 		case m.Target == nil, m.Target.Content == nil, shown.Remedy == RemedyEach:
 		case shown.Remedy == RemedySync, shown.Remedy == RemedyFailed, r.HasLossAfter(m.Target): // a restore can lose an entry that was added later
 			shown.Obstacle = fault.Of(obstacle(r, sets, m))

@@ -10,14 +10,14 @@
 //
 // # Rules
 //
-// Planner.Decide leaves a machine alone while its labels are Disputed. Otherwise it cancels a waiting order by the first
+// Planner.Decide leaves a machine alone while its name or labels are Disputed. Otherwise it cancels a waiting order by the first
 // row that fits (outdated.go):
 //
 //	Fact                                                                Reason
 //	its version no longer selects the machine                           NotSelected
 //	a member has cancelled that version, or taken it back               VersionCancelled
 //	it changes a frozen machine, and is not a hotfix                    Frozen
-//	the machine has lost the label of its entry                         ForeignEntry
+//	the machine has lost the name or the label of its entry             ForeignEntry
 //	the command has --again                                             Asked
 //	--again --each has replaced its entry, or a version has dropped it  ReplacedEntry
 //	the machine's window has changed since it was signed                OtherWindow
@@ -30,7 +30,7 @@
 //	it lacks the latest good version that selects it           that version            Behind
 //	it replaces a frozen machine, and has no version           the frozen version      Behind
 //	the command has --again, or --failed after a repair        its version once more   Asked
-//	it lacks a replaced entry, or that of its new label        its version once more   ReplacedEntry
+//	it lacks a replaced entry, or has a new name or label      its version once more   ReplacedEntry
 //	its check has stopped, or is about to                      the check               CheckStopped, OtherAuthor
 //	an expiry or a label has kept it from an unproven version  a round of that batch   Missed
 //	its hotfix is outdated                                     that hotfix             Hotfix

@@ -113,7 +113,7 @@ type MachineSummary struct {
 	MayLackPromotion bool `json:"-"`
 	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
 	Remedy string `json:"remedy,omitempty"`
-	// ForeignEntry is the label, as KEY=VALUE, whose entry the machine still has although it has lost the label.
+	// ForeignEntry is the former name, or the former label as KEY=VALUE, whose entry the machine still has.
 	ForeignEntry string `json:"foreign_entry,omitempty"`
 	// Obstacle is why that remedy would fail. Only Diagnose sets it.
 	Obstacle *fault.Error `json:"-"`

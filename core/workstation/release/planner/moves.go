@@ -12,15 +12,21 @@ import (
 
 // An entry with the name KEY=VALUE is for the machines with that signed label. A machine's copy is stored under the label too,
 // so no command finds it after the machine has lost the label. That copy also shows any later command that the machine has moved.
+// The same holds for the entry with the name of a machine that is renamed.
 
-// Move is a machine that has lost the label of its entry.
+// Move is a machine that has lost the label or the name for which it got its entry.
 type Move struct {
-	Left  string     // KEY=VALUE
+	Left  string     // the name of that entry
 	Holds bool       // the machine has installed a version with that entry
-	Entry NamedEntry // for its present labels; empty if there is none
+	Entry NamedEntry // for its present name or labels; empty if there is none
 }
 
 func (m Move) isStranded() bool { return m.Left != "" && m.Entry.Name == "" }
+
+// isRename reports whether the machine's name has caused the move, and not a label.
+func (m Move) isRename(machine *history.Machine) bool {
+	return m.Left != "" && (!orderspec.IsLabelEntry(m.Left) || machine.HasLabel(m.Left))
+}
 
 // FindMoves returns the machines of a request that have moved, by ID.
 func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, error) {
@@ -52,8 +58,14 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 		next = append(next, unfrozen.Latest)
 	}
 	next = slices.DeleteFunc(append(next, unfrozen.Target), func(v *history.Revision) bool { return v == nil || r.CheckNotHeld(v) != nil })
-	for i, v := range slices.Concat([]*history.Revision{r.Revision(m.Has.Number)}, next) {
-		if move.Left, err = lostLabel(r, sets, v, m.Machine); err != nil {
+	versions := append([]*history.Revision{r.Revision(m.Has.Number)}, next...)
+	for _, o := range m.WaitingFor(r.Name) {
+		if v := r.RevisionOf(o); v != nil && hasEntryByName(o) && r.CheckNotHeld(v) == nil && !slices.Contains(versions, v) {
+			versions = append(versions, v)
+		}
+	}
+	for i, v := range versions {
+		if move.Left, err = formerEntry(r, sets, v, m.Machine); err != nil {
 			return move, err
 		}
 		if move.Left != "" {
@@ -72,19 +84,24 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 	return move, nil
 }
 
-// lostLabel returns the label whose entry was last sealed for a machine, if the machine no longer has that label. v can be nil.
-func lostLabel(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (string, error) {
+// formerEntry returns the name of the entry that was last sealed for a machine, if that entry is no longer its own. v can be nil.
+//
+// A copy for the present name ends the search, because trying each name for each machine takes quadratic time. So if a version
+// is published between a rename and the next sync, a return to the former name goes unnoticed until the next order corrects it.
+func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (string, error) {
 	if v == nil || v.Entries == 0 {
 		return "", nil
 	}
 	has := m.Installed(r.Name)
+	isNew := has.Number == 0 && len(m.WaitingFor(r.Name)) == 0
 	for _, source := range r.SetsFor(v, m) {
 		if has.Number == v.Mark().Number && !source.NewEntries && source.Entries > max(has.Entry, v.Entries) {
 			continue // the machine has not installed this set
 		}
 		isReplacement := source.NewEntries && source.Content != nil
 		replaces := isReplacement && source.Selects(m)
-		if isReplacement && !replaces && source.Selection().NamesOnly() {
+		isForOthers := isReplacement && !replaces && source.Selection().NamesOnly()
+		if isForOthers && !usesSet(r, m, source.Entries) {
 			continue // saves reading a set for other machines
 		}
 		isSealed, err := sets.SealedFor(source, m)
@@ -97,8 +114,9 @@ func lostLabel(r *history.Release, sets Sets, v *history.Revision, m *history.Ma
 		}
 		isCurrent := false
 		for name := range entries {
-			if orderspec.IsLabelEntry(name) && isSealed(name) {
-				if !m.HasLabel(name) {
+			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
+			if mayHave && isSealed(name) {
+				if isForOthers || !m.HasLabel(name) {
 					return name, nil
 				}
 				isCurrent = true
@@ -110,6 +128,17 @@ func lostLabel(r *history.Release, sets Sets, v *history.Revision, m *history.Ma
 		}
 	}
 	return "", nil
+}
+
+// hasEntryByName reports whether the machine's name has chosen the entry of an order. The basis does not say which name.
+func hasEntryByName(o wire.OrderRecord) bool {
+	return o.Basis != nil && o.Basis.Entry != 0 && o.Basis.EntryLabel == ""
+}
+
+// usesSet reports whether a machine has or awaits an entry with this number.
+func usesSet(r *history.Release, m *history.Machine, number int64) bool {
+	brings := func(o wire.OrderRecord) bool { return o.Basis != nil && o.Basis.Entry == number }
+	return m.Installed(r.Name).Entry == number || slices.ContainsFunc(m.WaitingFor(r.Name), brings)
 }
 
 // Replacement is the content of a revision that only gives some machines other entries.

@@ -41,6 +41,35 @@ func TestMachineGetsOnlyCurrentSecret(t *testing.T) { // R53
 	}.check(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ")
 }
 
+func TestRenamedMachineLosesSecretOfFormerName(t *testing.T) { // R53
+	const swap = "rename b t; rename c b; rename t c; "
+	stories{
+		"it needs attention":              {"rename c d; ls", "d: sync c"},
+		"the entry of its new name":       {"rename c d; sync", "d v1 d1"},
+		"or else of its label":            {"rename c e; sync", "e v1 x1"},
+		"or none":                         {"label c site=z; rename c e; sync; ls", "e: c"},
+		"a second sync":                   {"rename c d; sync; sync", ""},
+		"nothing is left":                 {"rename c d; sync; install; ls", ""},
+		"an interrupted sync":             {"rename c d; sync --cut=copies; sync", "d v1 d1"},
+		"the entry of a label stays":      {"rename a e; ls", ""},
+		"a waiting order":                 {"publish v2; rename c d; sync", "d loses v2 (foreign); d v1 d1; d v2 d1"},
+		"one of an earlier trial":         {"publish v2 m_a --each=a:a2; publish v3 m_a --each=site=x:x3; rename a e; sync --cut", "e loses v2 (foreign); e loses v3 (replaced)"},
+		"a waiting first order":           {"label d site=z; sync; rename d e; sync", "e loses v1 (foreign); e no_entry"},
+		"a new machine holds nothing":     {"label d; sync; expired d; rename d e; ls", "e: sync"},
+		"a rotated entry":                 {"again a --each=a:a2; install; rename a e; ls", "e: sync a"},
+		"a waiting rotation":              {"again a --each=a:a2; rename a e; sync", "e loses v1 (foreign); e v1 x1"},
+		"back at once":                    {"rename c d; rename d c; ls", ""},
+		"back before the order":           {"rename c d; sync; rename d c; sync", "c loses v1 (foreign); c v1 c1"},
+		"back from the entry of a label":  {"rename c e; sync; install; rename e c; sync", "c v1 c1"},
+		"a new machine takes the name":    {"rename c d; label new; rename new c; sync", "c v1 c1; d v1 d1"},
+		"that does not end the attention": {"label c site=z; rename c e; label new; rename new c; sync; install; ls", "e: c"},
+		"two machines swap":               {swap + "sync", "c v1 c1; b v1 b1"},
+		"and swap back":                   {swap + "sync; install; " + swap + "sync", "b v1 b1; c v1 c1"},
+		"the plane has another name":      {"rename c d; sync --plane=a", "d label_disputed"},
+		"the plane agrees":                {"rename c d; sync --plane=d", "d v1 d1"},
+	}.check(t, "own-id; publish v1 --each=site=x:x1,b:b1,c:c1,d:d1; install; ")
+}
+
 func TestPlanNamesChangedEntries(t *testing.T) { // R53
 	stories{
 		"nothing changes":               {"publish v2 a --each=site=x:x1,site=z:z1", "a v2 x1"},

@@ -70,6 +70,9 @@ func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
 	if o.Basis == nil {
 		return p.Moves[m.ID].Left != ""
 	}
+	if hasEntryByName(o) {
+		return p.Moves[m.ID].isRename(m)
+	}
 	return o.Basis.EntryLabel != "" && !m.HasLabel(o.Basis.EntryLabel)
 }
 
@@ -117,12 +120,15 @@ func (p *Planner) Affected() []*history.Machine {
 	})
 }
 
-// isDisputed reports whether the plane contradicts a label that would change a machine's orders. A colleague may have changed
+// isDisputed reports whether the plane contradicts a label or name that would change a machine's orders. A colleague may have changed
 // it, and a computer that lacks her change must not undo it.
 func (p *Planner) isDisputed(m *history.Machine) bool {
 	other := p.AtPlane[m.ID]
 	if other == nil {
 		return false
+	}
+	if p.Moves[m.ID].isRename(m) && other.Name != m.Name {
+		return true
 	}
 	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].Left}
 	for _, o := range m.WaitingFor(p.r.Name) {

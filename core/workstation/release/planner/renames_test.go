@@ -1,0 +1,40 @@
+package planner
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+)
+
+func TestSecretsFollowRandomRenames(t *testing.T) { // R53
+	for seed := range *histories {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			ref := &referee{team: newTeam(), t: t, dice: rand.New(rand.NewPCG(uint64(seed), 0)), published: map[string]int64{}}
+			each := func() string { return ref.each(0, ref.pick("a b c", "a b c d", "a d site=x site=y")) }
+			ref.do("own-id; publish v0" + each() + "; install")
+			free := "d"
+			for i := range 2 + seed%15 {
+				name := ref.r.Machines[ref.dice.IntN(3)].Name
+				switch ref.dice.IntN(9) {
+				case 0, 1:
+					ref.do("rename " + name + " " + free)
+					free = name
+				case 2:
+					ref.checkSync() // see the limit of formerEntry
+					ref.do(fmt.Sprint("publish v", i+1, ref.pick("", each())))
+				case 3:
+					ref.do("again " + name + ref.each(0, name))
+				case 4:
+					ref.do("label " + name + ref.pick(" site=x", " site=y"))
+				case 5:
+					ref.checkSync()
+				case 6:
+					ref.do("sync --cut=copies")
+				default:
+					ref.do("install")
+				}
+			}
+			ref.checkSync()
+		})
+	}
+}
