@@ -83,6 +83,7 @@ type rank int
 const (
 	awaitsUpload rank = iota
 	unread
+	partlyRead
 	unreadOrder
 	read
 	transfer // of fleet rsh, or a meeting
@@ -96,7 +97,10 @@ type endedSession struct {
 	inReserve bool
 }
 
-func (m *Manager) isUnread(id string) bool { return !shim.Marked(m.dirOf(id), shim.ReadFile) }
+func (m *Manager) isUnread(id string) bool {
+	dir := m.dirOf(id)
+	return !shim.Marked(dir, shim.ReadFile) && !shim.Marked(dir, shim.TailFile)
+}
 
 // examine describes a session whose session host is gone, and records its end.
 func (m *Manager) examine(id string, now time.Time) endedSession {
@@ -123,10 +127,12 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 		e.rank = awaitsUpload
 	case damaged != nil, r.HangUp, r.holdsMeeting():
 		e.rank = transfer
-	case !m.isUnread(id):
+	case shim.Marked(dir, shim.ReadFile):
 		e.rank = read
 	case r.Order != "":
 		e.rank = unreadOrder
+	case shim.Marked(dir, shim.TailFile):
+		e.rank = partlyRead
 	default:
 		e.rank = unread
 	}

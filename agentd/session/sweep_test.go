@@ -109,7 +109,7 @@ func TestEndOfSessionTriggersSweep(t *testing.T) {
 }
 
 func TestUnreadOutputGoesLast(t *testing.T) { // R34
-	for _, routine := range []rank{unreadOrder, read, transfer} {
+	for _, routine := range []rank{partlyRead, unreadOrder, read, transfer} {
 		for _, size := range []int64{1, defaultLimit} {
 			all := []endedSession{{id: "job", age: 24 * time.Hour, size: defaultLimit, rank: unread}}
 			for i := range 2 * keepEnded {
@@ -120,6 +120,24 @@ func TestUnreadOutputGoesLast(t *testing.T) { // R34
 				t.Errorf("rank %d, size %d: the sweep deletes %v", routine, size, doomed)
 			}
 		}
+	}
+}
+
+func TestSkippedOutputOutlastsReadOutput(t *testing.T) { // R34
+	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+	id := wire.NewSessionID()
+	dir, err := m.makeDirIn(m.Dir, record{ID: id})
+	if err := errors.Join(err, shim.Mark(dir, shim.TailFile)); err != nil {
+		t.Fatal(err)
+	}
+	if got := m.examine(id, time.Now()).rank; got <= unread || got >= read || m.isUnread(id) {
+		t.Errorf("after the tail, the rank is %d, and unread is %t", got, m.isUnread(id))
+	}
+	if err := shim.Mark(dir, shim.ReadFile); err != nil {
+		t.Fatal(err)
+	}
+	if got := m.examine(id, time.Now()).rank; got != read {
+		t.Errorf("after all output, the rank is %d", got)
 	}
 }
 

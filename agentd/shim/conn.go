@@ -209,7 +209,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		<-received // session.drain limits this wait
 	}
 	if c.outbox.sentExit && !c.dropped.Load() { // Received can be lost when fleet exits, so the client's own close counts too
-		c.s.markRead()
+		c.s.markRead(max(from, c.outbox.tail.skipEnd), st.Oldest)
 	}
 	c.nc.Close()
 	<-received

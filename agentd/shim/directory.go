@@ -24,7 +24,8 @@ import (
 const (
 	LockFile   = "lock"
 	ExitFile   = "exit"
-	ReadFile   = "read" // exists after a client has received the end of the session
+	ReadFile   = "read" // exists after a client has received all output and the end of the session
+	TailFile   = "tail" // exists after a client has received the end, but only the last part of the output
 	SpoolDir   = "spool"
 	StderrFile = "shim.err" // output of a panic in the session host
 )

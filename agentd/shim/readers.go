@@ -114,8 +114,17 @@ func (s *session) ack() {
 }
 
 // markRead records that a client has received the end of the session. agentd deletes such sessions first.
-func (s *session) markRead() {
+func (s *session) markRead(from, oldest int64) {
 	if s.lock != nil && !s.removed() {
-		Mark(s.cfg.Dir, ReadFile) // without the mark, the session only stays longer
+		Mark(s.cfg.Dir, readMark(from, oldest)) // without the mark, the session only stays longer
 	}
+}
+
+// readMark names the mark for a client that has received all output from an offset on. `oldest` is the first offset that it
+// could have had. The mark must not claim too much, because fleet tells the person how to read skipped output later.
+func readMark(from, oldest int64) string {
+	if from > oldest {
+		return TailFile
+	}
+	return ReadFile
 }

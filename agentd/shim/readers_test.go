@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
@@ -192,6 +193,66 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 		s.wg.Wait()
 		if Marked(dir, ReadFile) != arrives {
 			t.Errorf("the end arrives: %t; the mark says otherwise", arrives)
+		}
+	}
+}
+
+// clientsOfEnd has the two ways in which a client gets the end of a session. Each returns all that follows the Attach frame.
+var clientsOfEnd = map[string]func(*testing.T, *session, []byte) []byte{
+	"session host": func(t *testing.T, s *session, attach []byte) []byte {
+		nc := s.connect(t)
+		defer s.wg.Wait()
+		defer nc.Close()
+		nc.Write(attach)
+		got, _ := io.ReadAll(nc)
+		return got
+	},
+	"replay": func(t *testing.T, s *session, attach []byte) []byte {
+		near, far := net.Pipe()
+		go func() {
+			defer far.Close()
+			Replay(far, frame.NewReader(bytes.NewReader(attach)), "s_1", s.cfg.Dir)
+		}()
+		got, _ := io.ReadAll(near)
+		return got
+	},
+}
+
+// newEndingSession returns a test session with a directory, whose command has printed so many bytes.
+func newEndingSession(t *testing.T, size int) *session {
+	dir := t.TempDir()
+	lock, err := os.Create(dir + "/" + LockFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { lock.Close() })
+	s := newLimitedTestSession(t, dir)
+	s.cfg.Dir = dir
+	s.lock = lock
+	s.print(t, strings.Repeat("x", size))
+	s.spool.Close()
+	return s
+}
+
+func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
+	window := frame.AttachRequest{Terminal: true, Tail: true, Redraw: true}
+	for name, c := range map[string]struct {
+		request frame.AttachRequest
+		size    int
+		whole   bool
+	}{
+		"a pipe":          {frame.AttachRequest{}, tailSize + 1, true},
+		"short output":    {window, tailSize, true},
+		"long output":     {window, tailSize + 1, false},
+		"only new output": {frame.AttachRequest{From: -1}, 1, false},
+	} {
+		for way, receive := range clientsOfEnd {
+			s := newEndingSession(t, c.size)
+			s.finish(wire.SessionExit{}, "")
+			receive(t, s, frame.AppendJSON(nil, frame.Attach, c.request))
+			if read, tail := Marked(s.cfg.Dir, ReadFile), Marked(s.cfg.Dir, TailFile); read != c.whole || tail == c.whole {
+				t.Errorf("%s, %s: marked as read: %t; as partly read: %t", name, way, read, tail)
+			}
 		}
 	}
 }

@@ -18,8 +18,6 @@ func Replay(nc net.Conn, r *frame.Reader, id, dir string) error {
 	nc.SetDeadline(time.Now().Add(drainTimeout))
 	if err != nil {
 		buf = frame.AppendJSON(buf, frame.Error, frame.ErrorDetail{Code: wire.CodeInternal, Message: "cannot read the session's stored output: " + err.Error()})
-	} else {
-		Mark(dir, ReadFile) // without the mark, the session only stays longer
 	}
 	_, gone := nc.Write(buf)
 	return errors.Join(err, gone)
@@ -77,5 +75,6 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if at := cur.At(); at < exit.End { // output that was lost because the disk was full
 		buf = frame.AppendLost(buf, at, exit.End)
 	}
+	Mark(dir, readMark(a.From, state.Oldest)) // without the mark, the session only stays longer
 	return frame.AppendJSON(buf, frame.Exit, exit), nil
 }
