@@ -1,6 +1,7 @@
 package shim
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -55,6 +56,15 @@ func RecordCutOff(dir, cause string) (first bool, err error) {
 func ReadCutOff(dir string) string {
 	cause, _ := os.Readlink(filepath.Join(dir, CutOffFile))
 	return cause
+}
+
+// endedByShutdown returns frame.ExitStatus.Shutdown. `cause` counts only if none is recorded, because a session host takes the
+// signal that agentd sends before a shutdown for a kill.
+func endedByShutdown(dir, cause string) bool {
+	if result, carried := ReadResult(filepath.Join(dir, ResultFile)); carried {
+		return result.Code == wire.OrderShutDown
+	}
+	return cmp.Or(ReadCutOff(dir), cause) == wire.OrderShutDown
 }
 
 // Mark creates an empty file in a session's directory. An existing file keeps its modification time.

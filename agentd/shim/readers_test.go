@@ -256,3 +256,25 @@ func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
 		}
 	}
 }
+
+func TestClientLearnsOfShutdown(t *testing.T) {
+	for name, c := range map[string]struct {
+		recorded, cause string
+		want            bool
+	}{
+		"the command finishes": {"", "", false},
+		"a person kills it":    {wire.OrderKilled, wire.OrderKilled, false},
+		"agentd ends it":       {wire.OrderShutDown, wire.OrderKilled, true},
+		"the system ends it":   {"", wire.OrderShutDown, true},
+	} {
+		for way, receive := range clientsOfEnd {
+			s := newEndingSession(t, 1)
+			s.recordProgress(progress{cause: c.recorded})
+			s.finish(wire.SessionExit{}, c.cause)
+			got := receive(t, s, frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{}))
+			if bytes.Contains(got, []byte(`"shutdown":true`)) != c.want {
+				t.Errorf("%s, %s: got %q", name, way, got)
+			}
+		}
+	}
+}

@@ -59,6 +59,8 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("gap", devBox.reportsGapToPipe)
 	run("every way over SSH", func(b devBox) { b.leavesInEveryWay(1, b.ssh, "--via-depot=false") })
 	run("every way at the depot", func(b devBox) { b.leavesInEveryWay(2, b.depot, "--via-depot") })
+	w.sh(b.h, "dana", "chmod 700 "+dataGlob+"/sessions")
+	run("reboot", devBox.reportsReboot)
 }
 
 // leftJob records its input, and prints leftOutput bytes when the file "go" appears. The end of the input is recorded too.

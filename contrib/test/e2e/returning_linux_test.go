@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -154,4 +156,26 @@ func (b devBox) renewsMeetingAndLogin() {
 	again.shows("so fleet cannot call box to the depot")
 	b.startPlane()
 	again.answers("four", "line 4 is four")
+}
+
+func (b devBox) reportsReboot() {
+	const cause = "a shutdown or reboot of the machine has ended the session"
+	window := b.typing("exec", "-t", "--name", "tidy", "box", "--", "sh", "-c", `trap "exit 0" TERM HUP; echo ready; while :; do sleep 1000 & wait; done`)
+	window.shows("ready")
+	if err := b.h.Reboot(b.t.Context()); err != nil {
+		b.t.Fatal(err)
+	}
+	window.ends(cause)
+	b.poll("the agent", func() error {
+		if r := b.run("fleet", "sessions", "box"); r.exit != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	b.fails(wire.ExitCutOff, cause, "attach", "box", "tidy")
+	list := b.typing("sessions", "box")
+	list.ends("--full shows")
+	if screen := list.screen.String(); !regexp.MustCompile(`tidy +shutdown`).MatchString(screen) {
+		b.t.Error(screen)
+	}
 }

@@ -123,6 +123,8 @@ func stateCell(s wire.Session) termtable.Cell {
 	switch {
 	case s.Alert != "":
 		cell = termtable.Cell{Text: "waiting", Shade: termtable.Warning}
+	case s.CutOff == wire.OrderShutDown && sessionEnded(s): // the exit code can be 0, and a long command hides the remark
+		cell.Text = s.CutOff
 	case s.Exit != nil:
 		cell.Text += " " + exitWord(s)
 	case s.Clients > 0:

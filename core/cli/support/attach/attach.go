@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/interrupt"
 	"fleet.example/fleet/core/text/ansi"
@@ -137,7 +138,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	status.setQuestion(false, "")
 	restoreTerminal() // leave raw mode first, or the messages below would be misaligned
 	// Reset the terminal modes only after a failure, because commands such as tput change them on purpose.
-	if err != nil || exit.Gone || exit.Code != 0 {
+	if err != nil || exit.Gone || exit.Shutdown || exit.Code != 0 {
 		shown.reset()
 	}
 	missed.summarize()
@@ -217,8 +218,15 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 
 // explainExit returns the command's result after the session has ended.
 func explainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
-	if exit.Gone {
+	const shutdown = "a shutdown or reboot of the machine has ended the session"
+	switch {
+	case exit.Gone && exit.Shutdown:
+		return fault.New(fault.Failure, "session_gone", shutdown+"; the exit code is not known")
+	case exit.Gone:
 		return fault.New(fault.Failure, "session_gone", "the process that ran the session is gone; the exit code is not known")
+	case exit.Shutdown:
+		exit.Error = shutdown
+		exit.Code = cmp.Or(exit.Code, wire.ExitCutOff) // as for an order, a script must not see a success
 	}
 	if exit.Error != "" {
 		noteExitError(agent, exit)

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/interrupt"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -29,19 +30,35 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet starts the command without a shell; to use one:\n      fleet exec web-1 -- sh -c 'ls | wc -l'\n",
 		"lss":        "fleet: web-1: no such program\n",
 	} {
-		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
-				var exit frame.ExitStatus
-				exit.Code, exit.Error = 127, "no such program"
-				return &exit, nil
-			})
-		})}}}
-		var errOut strings.Builder
-		exit := app.Main([]string{"fleet", "exec", "web-1", "--", word}, command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
-		if exit != 127 || errOut.String() != want {
-			t.Errorf("%s: exit %d, %q", word, exit, errOut.String())
+		exit, said := execEndingWith(word, frame.ExitStatus{SessionExit: wire.SessionExit{Code: 127, Error: "no such program"}})
+		if exit != 127 || said != want {
+			t.Errorf("%s: exit %d, %q", word, exit, said)
 		}
 	}
+}
+
+func TestShutdownIsNotSuccess(t *testing.T) {
+	for want, status := range map[int]frame.ExitStatus{
+		143: {Shutdown: true},
+		129: {Shutdown: true, SessionExit: wire.SessionExit{Code: 129}},
+		1:   {Shutdown: true, Gone: true},
+	} {
+		if exit, said := execEndingWith("job", status); exit != want || !strings.Contains(said, "a shutdown or reboot") {
+			t.Errorf("%+v: exit %d, %q", status, exit, said)
+		}
+	}
+}
+
+// execEndingWith returns the exit code and the standard error of a command whose session ends with this status.
+func execEndingWith(word string, status frame.ExitStatus) (int, string) {
+	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
+			return &status, nil
+		})
+	})}}}
+	var errOut strings.Builder
+	exit := app.Main([]string{"fleet", "exec", "web-1", "--", word}, command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
+	return exit, errOut.String()
 }
 
 // timeout(1) sends its signal to the process and then to its process group, so fleet gets the

@@ -197,6 +197,8 @@ type ExitStatus struct {
 	wire.SessionExit
 	// Gone is true if the exit status is unknown, because the session host died before recording it.
 	Gone bool `json:"gone,omitempty"`
+	// Shutdown is true if a shutdown of the machine has ended the command, whose exit code can still be 0.
+	Shutdown bool `json:"shutdown,omitempty"`
 }
 
 // ErrMalformed is wrapped by every error about invalid bytes from the peer.
