@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -54,7 +55,8 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	w.sh(h, "root", "chmod g-w /usr/local/bin")
 	w.fails(9, "--url "+url+":8443", setup("--url", url)...)
 	w.fails(9, "because port 443 is taken", append([]string{"setup", "dana@" + h.Addr()}, login...)...)
-	w.sh(h, "root", "test ! -e /var/lib/fleet-setup")
+	w.answerSetup("no", h, login...).ends("nothing was changed")
+	w.sh(h, "root", "test ! -e /var/lib/fleet-setup && test ! -e /usr/local/bin/planed")
 
 	// The first runs end during the upload, while planed starts the plane, and when this computer cannot store a key.
 	w.killAfter("uploading", setup()...)
@@ -94,6 +96,7 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	w.nothing(h, "root", "find /var/lib/fleet* /home -name root.key -o -name fleet-recovery.key -o -name fleet.invite; grep -rlE 'PRIVATE KEY|SECRET-KEY' /var/log/sudo-io")
 
 	t.Run("a repeated copy", func(t *testing.T) { w.as(t).checkRepeatedCopy(h) })
+	t.Run("workspace rm asks", func(t *testing.T) { w.as(t).checkRemovalQuestion(h) })
 
 	// The host loses its server and its agent, and the person starts anew.
 	w.sh(h, "mo", "~/.local/share/fleet-agent/*/current/agentd uninstall")
@@ -102,9 +105,48 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	forget, move, _ := strings.Cut(giveUp, " && ")
 	w.shows("", strings.Fields(forget)...)
 	w.sys("sh", "-c", move)
-	w.shows("your team is in", setup("--url", url+":9443")...)
+	agreed := w.answerSetup("yes", h, append(login, "--url", url+":9443")...)
+	agreed.shows("your team is in")
+	agreed.ends("The server is ready")
+	if err := agreed.cmd.Wait(); err != nil {
+		w.t.Fatal(err)
+	}
 	w.shows("mo", "exec", "box", "--", "id", "-un")
 	w.shows("mo", "run", "box", "--", "id", "-un")
+}
+
+// answerSetup starts fleet setup at a terminal, and answers its question. An earlier run must have confirmed the host for sudo.
+func (w *world) answerSetup(answer string, h *lab.Host, flags ...string) *typedShell {
+	w.t.Helper()
+	person := *w
+	person.env = append(slices.Clone(w.env), "SSH_ASKPASS_REQUIRE=force")
+	terminal := person.typing(append([]string{"setup", "mo@" + h.Addr()}, flags...)...)
+	terminal.shows("start the plane at https://" + h.Addr())
+	terminal.shows("Set up the server (yes/no)? ")
+	fmt.Fprintln(terminal.terminal, answer)
+	return terminal
+}
+
+// checkRemovalQuestion removes a workspace with unsaved work at a terminal.
+func (w *world) checkRemovalQuestion(h *lab.Host) {
+	w.must("fleet", "workspace", "create", "box", "notes")
+	w.must("fleet", "exec", "box", "-w", "notes", "--", "touch", "idea")
+	remove := func(answer string) *typedShell {
+		terminal := w.typing("workspace", "rm", "box", "notes")
+		terminal.shows("1 file outside git")
+		terminal.shows("Delete the workspace with all its files (yes/no)? ")
+		fmt.Fprintln(terminal.terminal, answer)
+		return terminal
+	}
+	remove("no").ends("workspace notes was not removed")
+	w.shows("idea", "exec", "box", "-w", "notes", "--", "ls")
+
+	agreed := remove("yes")
+	agreed.ends("? yes")
+	if err := agreed.cmd.Wait(); err != nil {
+		w.t.Fatal(err)
+	}
+	w.nothing(h, "mo", "find ~ -name idea")
 }
 
 // checkRepeatedCopy repeats a copy that has failed, in each direction.
