@@ -33,8 +33,7 @@ func (w *world) proxyTo(h *lab.Host) *wan.Proxy {
 // commands. They continue over one new connection, and no output is lost or repeated.
 func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 	w.must("fleet", append([]string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)},
@@ -125,8 +124,7 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 // continues over a new connection without losing a byte.
 func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 	install := []string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)}

@@ -98,8 +98,7 @@ func (w *world) code(a *atTerminal) string {
 // session can install after a logged-in person approves the code.
 func TestInstallWithoutLoginOffersCode(t *testing.T) { // R5, R7, R8
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	o := w.elsewhere()
 	args := append(append([]string{"install"}, w.dest(h, "dana")...), "--fingerprint", w.fingerprint(h))
 

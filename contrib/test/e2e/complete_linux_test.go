@@ -10,8 +10,6 @@ import (
 	"testing"
 
 	"github.com/creack/pty"
-
-	"fleet.example/fleet/contrib/test/lab"
 )
 
 // typist types at an interactive shell.
@@ -61,8 +59,7 @@ func (s *typist) lastWord(keys string) string {
 
 func TestCompletionInRealShells(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box", "--label", "env=prod")
 	w.must("fleet", "workspace", "create", "box", "website")
 	w.must("fleet", "file", "write", "-w", "website", "box:index.html")

@@ -77,8 +77,8 @@ printf '#!/bin/sh\ncat >>/home/dana/mail\n' >/usr/sbin/sendmail; chmod 755 /usr/
 
 func TestJobIsWarnedOfKeyEnd(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.install(w.host(lab.HostSpec{}), "dana", "box")
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "box")
 	key, token := w.dir+"/job", w.dir+"/job.token"
 	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
 	w.must("fleet", "token", "add", "job", "--scope", "read,order", "--expires", "90d", "--out", token)

@@ -75,8 +75,7 @@ func (w *world) enrollStatus(h *lab.Host, account, status string) (doc struct{ S
 // elsewhere approves the code.
 func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.carry(h, "dana")
 	data := "$HOME/.local/share/fleet-agent/*"
 
@@ -194,8 +193,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 // request nor an approval that the machine has not collected yet.
 func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.carry(h, "dana")
 	e := w.enroll(h, "dana")
 	doc := w.enrollStatus(h, "dana", "waiting")
@@ -224,8 +222,7 @@ func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 // TestEnrollAndInstallExcludeEachOther starts each while the other waits for approval.
 func TestEnrollAndInstallExcludeEachOther(t *testing.T) { // R6
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.carry(h, "dana")
 	const refusal = "another install for this account is running"
 

@@ -61,8 +61,8 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 
 func TestFactsArriveWithResult(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.install(w.host(lab.HostSpec{}), "dana", "shop")
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "shop")
 	w.must("fleet", "wait", "shop", "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "label", "shop", "fleet.interval=10m") // no check brings the facts
 	w.poll("the long interval", func() error {

@@ -4,14 +4,13 @@ import (
 	"encoding/json"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestOrderNamesShellThatHoldsIt(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.install(w.host(lab.HostSpec{}), "dana", "db")
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "db")
 	w.must("fleet", "wait", "db", "--for", "ready", "--timeout", longTimeout)
 	shell := w.atTerminal("shell", "db")
 	w.screen(&shell.screen, "$ ")

@@ -16,8 +16,7 @@ func TestHealthCheckWarnsAndRecovers(t *testing.T) { // R17, R39
 	if _, err := os.Stat(plugin); err != nil {
 		t.Skip("the package monitoring-plugins-basic is not installed")
 	}
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "till")
 	failing := func(want string) {
 		t.Helper()

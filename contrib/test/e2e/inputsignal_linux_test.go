@@ -15,14 +15,11 @@ import (
 
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
-
-	"fleet.example/fleet/contrib/test/lab"
 )
 
 func TestOneSignalEndsWaitForInput(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	for _, line := range []string{"exec box --env-file FIFO -- true", "exec box --env-file - -- true", "workspace create box w --prepare FIFO",
 		"install --hosts FIFO", "install --hosts -", "host import -", "file write box:half", "order submit box -i -- cat",

@@ -82,8 +82,7 @@ func TestInstallRefusesBadHosts(t *testing.T) { // R2, R3
 
 func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	for name, spoil := range map[string]func(base string) error{
 		"not signed": func(b string) error { return os.Remove(b + ".json.sig") },
 		"the archive is not the one that was signed": func(b string) error {
@@ -122,8 +121,7 @@ func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 
 func TestInstallAfterPlaneOutageAndLostCredential(t *testing.T) { // R6
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.fails(9, "pin", "login", w.url, "--ca-pin", "sha256:"+strings.Repeat("0", 64), "--key", w.lab.KeyPath())
 	w.fails(4, "", "login", w.url, "--ca-pin", w.pin, "--invite-file", w.dir+"/plane/owner.invite", "--key", w.strangersKey())
 	w.stopPlane()
@@ -211,8 +209,7 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 
 func TestConcurrentInstallsCreateOneMachine(t *testing.T) { // R6
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	results := make(chan result, 2)
 	for range 2 {
 		go func() { results <- w.run("fleet", w.installArgs(h, "dana", "box")...) }()
@@ -400,8 +397,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 
 func TestRestartStartsAnAgentThatIsDown(t *testing.T) { // R29
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	w.must("fleet", "exec", "box", "--", "true")
 	w.sh(h, "dana", "systemctl --user stop fleet-agent && ! pgrep -x agentd")

@@ -15,8 +15,6 @@ import (
 
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
-
-	"fleet.example/fleet/contrib/test/lab"
 )
 
 // interruptDeadline is the time within which a command must end after an interrupt. It is much
@@ -46,8 +44,7 @@ func (w *world) interrupted(what string, c *exec.Cmd, says func() string, words 
 // then exits at once, because it cannot pass the interrupt on to the remote command.
 func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 	w.must("fleet", "install", "dana@"+w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h))

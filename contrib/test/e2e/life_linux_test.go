@@ -499,8 +499,7 @@ func TestSessionSurvivesKilledAgent(t *testing.T) { // R34
 // TestPlaneOutageInterruptsNothing kills the plane and runs a command.
 func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	w.endPlane(syscall.SIGKILL)
 	if r := w.run("fleet", "exec", "box", "--", "echo", "on"); r.exit != 0 || r.out != "on\n" {
@@ -515,8 +514,7 @@ func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
 // TestClosedOutputEndsCommand closes the pipe that exec writes to, as head does.
 func TestClosedOutputEndsCommand(t *testing.T) { // R34
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	for _, args := range [][]string{{"box"}, {"--all"}, {"--all", "--jsonl"}} {
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)

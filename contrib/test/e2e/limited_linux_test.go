@@ -14,10 +14,9 @@ import (
 // TestLimitedKeyDoesOneThing gives a job its key on a machine that SSH does not reach.
 func TestLimitedKeyDoesOneThing(t *testing.T) { // R37
 	t.Parallel()
-	w := newWorld(t)
+	w, h := newWorldWithSharedHost(t)
 	key := w.dir + "/job"
 	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "job", "-f", key)
-	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
 	w.must("fleet", "signers", "add", "box", "--key", key+".pub")
 	w.must("fleet", "signers", "add", "box", "--key", key+".pub", "--allow", "echo 'one thing'", "--until", "2099-01-01T00:00:00Z")

@@ -7,16 +7,13 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-
-	"fleet.example/fleet/contrib/test/lab"
 )
 
 // TestLongCodeCarriesAddressAndSigner approves a machine whose bundle names only a colleague as its signer. The first order
 // of the approver works with no further step.
 func TestLongCodeCarriesAddressAndSigner(t *testing.T) { // R7, R37
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	dana := console{w, h, "dana", dataGlob}
 	colleague, bundle := filepath.Join(w.dir, "colleague"), filepath.Join(w.dir, "fleet-join.sh")
 	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", colleague)

@@ -334,8 +334,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 // installed one.
 func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	own := filepath.Join(w.dir, "bin")
 	w.sys("cp", "-R", bin, own)
@@ -426,8 +425,7 @@ func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
 // command.
 func TestNewerFleetReplacesMux(t *testing.T) { // R32
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	w.startMux()
 	old := w.mux().PID

@@ -62,8 +62,7 @@ func (w *world) awaitHeldByShutdown(order string) {
 
 func TestOrdersStartInSpiteOfFailedProbe(t *testing.T) { // R15, R30
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	w.sh(h, "dana", "chmod 0 "+dataGlob+"/current/fleet-probe-host && XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user restart fleet-agent")
 	w.poll("the blocker", func() error {

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -50,8 +49,7 @@ func (w *world) hasMachines(n int) {
 
 func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	const wipe = "systemctl --user stop fleet-agent; rm -rf ~/.local/share/fleet-agent ~/.config/systemd"
 	install, replace := w.installArgs(h, "dana", "box"), w.installArgs(h, "dana", "box", "--replace")
 	uninstall := append([]string{"uninstall"}, w.dest(h, "dana")...)

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/bench/swarm"
-	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
@@ -19,9 +18,8 @@ import (
 // A load balancer sends each request of fleet and agentd to the next of three replicas in turn.
 func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 	t.Parallel()
-	w := newWorld(t)
+	w, h := newWorldWithSharedHost(t)
 	replicas := w.startReplicas()
-	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
 	w.must("fleet", "rotate", "gate")
 	w.must("fleet", "rotate", "box", "--kind", "mtls", "--wait")

@@ -7,14 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestInstallRepairsOutdatedRootAndDamagedSigners(t *testing.T) { // R26
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	before := w.install(h, "dana", "box")
 	w.must("planed", "init", "--data", w.dir+"/other", "--url", w.url, "--owner", "eve")
 	other, err := os.ReadFile(w.dir + "/other/root.pem")

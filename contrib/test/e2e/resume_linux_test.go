@@ -16,8 +16,7 @@ import (
 
 func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	proxy := w.proxyTo(h)
 	archive, err := os.Stat(filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"))
 	if err != nil {

@@ -5,14 +5,12 @@ import (
 	"os"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/programs"
 )
 
 func TestCommandStartsSSHAtMostOnce(t *testing.T) { // R32
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	environ, starts := programs.CountSSH(t)
 	w.env = append(w.env, append(environ, "SSH_AUTH_SOCK="+w.dir+"/agent", "PLACE=here")...)
 	hosts := fmt.Sprintf("Include %s/conf.d/*.conf\nHost box\n  HostName %s\n  User dana\n  IdentityAgent $SSH_AUTH_SOCK\n  IdentityFile %s\n  ControlPath ${PLACE}/%%C\n",

@@ -5,15 +5,13 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-
-	"fleet.example/fleet/contrib/test/lab"
 )
 
 // TestAdmittedMachineBelongsToTeam never uses the admitting computer again.
 func TestAdmittedMachineBelongsToTeam(t *testing.T) { // R7, R48
 	t.Parallel()
-	w := newWorld(t)
-	kiosk := console{w, w.host(lab.HostSpec{}), "dana", dataGlob}
+	w, h := newWorldWithSharedHost(t)
+	kiosk := console{w, h, "dana", dataGlob}
 	dir := w.dir + "/team"
 	use, _ := w.startDepot()
 	w.must("fleet", use...)

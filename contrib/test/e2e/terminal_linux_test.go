@@ -3,14 +3,12 @@ package e2e
 import (
 	"strings"
 	"testing"
-
-	"fleet.example/fleet/contrib/test/lab"
 )
 
 func TestTerminalShowsProgressLabelsAndNextStep(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.install(w.host(lab.HostSpec{}), "dana", "box", "--label", "env=prod")
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "box", "--label", "env=prod")
 	shown := func(want string, args ...string) string {
 		at := w.atTerminal(args...)
 		w.screen(&at.screen, want)

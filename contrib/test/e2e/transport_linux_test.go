@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/system/socket"
 )
 
@@ -102,8 +101,7 @@ func (s *socksServer) carries(w *world, args ...string) string {
 
 func TestInstallThroughVendorsTransport(t *testing.T) { // R2, R40
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	first, second := startSOCKS(t), startSOCKS(t)
 	password := w.saveScript("password", "secret\n")
 	optionsFor := func(s *socksServer) []string {

@@ -112,8 +112,7 @@ const dataGlob = "/home/dana/.local/share/fleet-agent/*"
 
 func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	t.Parallel()
-	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	w, h := newWorldWithSharedHost(t)
 	first := w.install(h, "dana", "box")
 	was := w.show("box").Agent.Version
 	next := w.otherArtifact("v2-next", w.agentdVersion("v2-next"))
@@ -464,8 +463,8 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 
 func TestUpdateNamesVersionsAndAsksBeforeDowngrade(t *testing.T) { // R4
 	t.Parallel()
-	w := newWorld(t)
-	w.install(w.host(lab.HostSpec{}), "dana", "box")
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "box")
 	was := w.show("box").Agent.Version
 	prints := func(want string, args ...string) {
 		t.Helper()

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -37,6 +38,9 @@ const (
 	pollLimit   = 3 * time.Minute
 	longTimeout = "3m"
 )
+
+// parallelTests is how many tests run at once. They often wait, so there are more of them than cores.
+const parallelTests = 5
 
 func TestMain(m *testing.M) {
 	programs.ActAsSSH()
@@ -64,13 +68,17 @@ func run(m *testing.M) int {
 		}
 		bin = filepath.Join(root, "bin")
 	}
-	// Parallel tests mostly wait, so more of them run at once than there are cores.
 	flag.Parse()
-	if err := flag.Set("test.parallel", "5"); err != nil {
+	if err := flag.Set("test.parallel", strconv.Itoa(parallelTests)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	return m.Run()
+	status := m.Run()
+	if err := closeIdleHosts(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return status
 }
 
 // world is a lab with a plane and a logged-in operator.
@@ -133,6 +141,16 @@ func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) 
 			t.Error(err)
 		}
 	})
+	addr, err := at(ctx, l)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newWorldIn(t, binDir, l, addr)
+}
+
+// newWorldIn starts a plane at an address of an existing lab, and logs in.
+func newWorldIn(t *testing.T, binDir string, l *lab.Lab, addr string) *world {
+	t.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fe2e")
 	if err != nil {
 		t.Fatal(err)
@@ -143,10 +161,6 @@ func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) 
 		"FLEET_NO_MUX=1", // otherwise, commands at a terminal would start a mux; startMux removes this variable
 		"LANG=C.UTF-8"}
 	if err := os.MkdirAll(dir+"/home", 0o700); err != nil {
-		t.Fatal(err)
-	}
-	addr, err := at(ctx, l)
-	if err != nil {
 		t.Fatal(err)
 	}
 	listen := net.JoinHostPort(addr, "8443")
