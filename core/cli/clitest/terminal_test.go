@@ -16,19 +16,27 @@ const screenColumns, screenRows = 80, 24
 // erased matches a status line, and the sequence that removes it.
 var erased = regexp.MustCompile(`.*\r\x1b\[K`)
 
-// cmdTerminal is the script command `terminal PROGRAM [ARG…]`. It is like exec, but the program writes to a terminal. What
-// stays on the screen becomes the script's stdout.
+// cmdTerminal is the script command `terminal [-answer LINE] PROGRAM [ARG…]`. It is like exec, but the program writes to a
+// terminal, and with -answer it reads that line from there. What stays on the screen becomes the script's stdout.
+// Scripts do not use testscript's ttyout, which can lose the last output.
 func cmdTerminal(ts *testscript.TestScript, neg bool, args []string) {
 	master, tty, err := pty.Open()
 	ts.Check(err)
 	defer master.Close()
 	ts.Check(pty.Setsize(tty, &pty.Winsize{Cols: screenColumns, Rows: screenRows}))
+	script := `exec "$@" >"$0" 2>&1`
+	if args[0] == "-answer" {
+		_, err = fmt.Fprintln(master, args[1])
+		ts.Check(err)
+		script += ` <"$0"`
+		args = args[2:]
+	}
 	read := make(chan []byte, 1)
 	go func() { // this goroutine ends when the terminal is closed
 		text, _ := io.ReadAll(master)
 		read <- text
 	}()
-	err = ts.Exec("sh", append([]string{"-c", `exec "$@" >"$0" 2>&1`, tty.Name()}, args...)...)
+	err = ts.Exec("sh", append([]string{"-c", script, tty.Name()}, args...)...)
 	tty.Close()
 	shown := erased.ReplaceAllString(strings.ReplaceAll(string(<-read), "\r\n", "\n"), "")
 	fmt.Fprint(ts.Stdout(), shown)
