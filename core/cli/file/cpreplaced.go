@@ -18,8 +18,9 @@ const maxListed = 32
 
 var errRemains = errors.New("the destination has remains of the copy")
 
-// isReplaced reports whether the destination has lost all that a copy wrote there at the given time. In doubt it returns
-// false. A copy that has not reached its end may have left only empty directories.
+// isReplaced reports whether the destination has lost all that a copy wrote there at the given time. It judges by the
+// first maxListed directories, and returns false if it cannot read one.
+// A copy that has not reached its end may have left only empty directories.
 func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd bool) bool {
 	if modified, err := e.modifiedAt(ctx); err != nil || !modified.After(copiedAt) {
 		return false
