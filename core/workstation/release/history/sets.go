@@ -29,6 +29,9 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 			sources = append(sources, other)
 		}
 	}
+	// Of the versions that share a set, a good one stays, because only a good version retires earlier sets.
+	good := slices.DeleteFunc(slices.Clone(sources), func(v *Revision) bool { return !IsGood(v) })
+	sources = append(good, sources...)
 	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.Entries, x.Entries) })
 	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.SetID == y.SetID })
 }

@@ -90,11 +90,17 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 		return []Decision{{Action: Skipped, Reason: Disputed}}
 	}
 	cancelled := map[string]bool{}
-	for _, o := range m.WaitingFor(p.r.Name) {
-		if reason := p.whyOutdated(m, o); reason != "" {
-			decisions = append(decisions, Decision{Action: CancelsOrder, Reason: reason, Order: o})
-			cancelled[o.ID] = true
+	cancelOutdated := func(m *history.Machine) {
+		for _, o := range m.WaitingFor(p.r.Name) {
+			if reason := p.whyOutdated(m, o); reason != "" {
+				decisions = append(decisions, Decision{Action: CancelsOrder, Reason: reason, Order: o})
+				cancelled[o.ID] = true
+			}
 		}
+	}
+	cancelOutdated(m)
+	if len(cancelled) > 0 { // a cancelled order no longer keeps the machine from an earlier one, which can have a retired entry
+		cancelOutdated(m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
 	}
 	if p.mustForget(m) {
 		decisions = append(decisions, Decision{Action: Leaves, Reason: NotSelected})
