@@ -12,9 +12,9 @@ type OrderBasis struct {
 	// WindowLabel is the value that the machine's label for windows had. OwnWindow means that the command had --window.
 	WindowLabel string `json:"window_label,omitempty"`
 	OwnWindow   bool   `json:"own_window,omitempty"`
-	// Entry is the order's OrderEach.Number. EntryLabel is KEY=VALUE if a label has chosen that entry.
-	Entry      int64  `json:"entry,omitempty"`
-	EntryLabel string `json:"entry_label,omitempty"`
+	// Entry is the order's OrderEach.Number. EntryName has chosen that entry: the machine's name, or a label as KEY=VALUE.
+	Entry     int64  `json:"entry,omitempty"`
+	EntryName string `json:"entry_name,omitempty"`
 	// Author stands for the key that has written the work.
 	Author string `json:"author,omitempty"`
 }
@@ -24,7 +24,7 @@ const maxBasisText = 256
 
 // Fits reports whether b is nil or within its limit.
 func (b *OrderBasis) Fits() bool {
-	return b == nil || len(b.WindowLabel)+len(b.EntryLabel)+len(b.Author) <= maxBasisText
+	return b == nil || len(b.WindowLabel)+len(b.EntryName)+len(b.Author) <= maxBasisText
 }
 
 // OrderOutdated is the code of an order that fleet has cancelled because its OrderBasis has changed. A sync leaves such an

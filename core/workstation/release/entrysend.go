@@ -42,8 +42,9 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 		}
 		if m != nil && bases[m.ID] != nil {
 			bases[m.ID].Entry = number
+			bases[m.ID].EntryName = m.Name
 			if orderspec.IsLabelEntry(chosen) {
-				bases[m.ID].EntryLabel = chosen
+				bases[m.ID].EntryName = chosen
 			}
 		}
 		return each.WithNumber(number), nil

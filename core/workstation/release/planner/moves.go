@@ -130,9 +130,9 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 	return "", nil
 }
 
-// hasEntryByName reports whether the machine's name has chosen the entry of an order. The basis does not say which name.
+// hasEntryByName reports whether the machine's name has chosen the entry of an order.
 func hasEntryByName(o wire.OrderRecord) bool {
-	return o.Basis != nil && o.Basis.Entry != 0 && o.Basis.EntryLabel == ""
+	return o.Basis != nil && o.Basis.EntryName != "" && !orderspec.IsLabelEntry(o.Basis.EntryName)
 }
 
 // usesSet reports whether a machine has or awaits an entry with this number.

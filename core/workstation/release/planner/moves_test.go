@@ -56,6 +56,8 @@ func TestRenamedMachineLosesSecretOfFormerName(t *testing.T) { // R53
 		"the entry of a label stays":      {"rename a e; ls", ""},
 		"a waiting order":                 {"publish v2; rename c d; sync", "d loses v2 (foreign); d v1 d1; d v2 d1"},
 		"one of an earlier trial":         {"publish v2 m_a --each=a:a2; publish v3 m_a --each=site=x:x3; rename a e; sync --cut", "e loses v2 (foreign); e loses v3 (replaced)"},
+		"a publication before the sync":   {"publish v2; rename c d; publish v3; sync", "d loses v2 (foreign)"},
+		"which the plane disputes":        {"publish v2; rename c d; publish v3; sync --plane=a", "d label_disputed"},
 		"a waiting first order":           {"label d site=z; sync; rename d e; sync", "e loses v1 (foreign); e no_entry"},
 		"a new machine holds nothing":     {"label d; sync; expired d; rename d e; ls", "e: sync"},
 		"a rotated entry":                 {"again a --each=a:a2; install; rename a e; ls", "e: sync a"},

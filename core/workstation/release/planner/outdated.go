@@ -71,9 +71,9 @@ func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
 		return p.Moves[m.ID].Left != ""
 	}
 	if hasEntryByName(o) {
-		return p.Moves[m.ID].isRename(m)
+		return o.Basis.EntryName != m.Name
 	}
-	return o.Basis.EntryLabel != "" && !m.HasLabel(o.Basis.EntryLabel)
+	return o.Basis.EntryName != "" && !m.HasLabel(o.Basis.EntryName)
 }
 
 // hasOtherWindow reports whether the machine's label has changed the window that an order should have. v can be nil.
@@ -127,13 +127,15 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 	if other == nil {
 		return false
 	}
-	if p.Moves[m.ID].isRename(m) && other.Name != m.Name {
+	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.Basis.EntryName != m.Name }
+	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingFor(p.r.Name), hasFormerName)
+	if isRenamed && other.Name != m.Name {
 		return true
 	}
 	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].Left}
 	for _, o := range m.WaitingFor(p.r.Name) {
-		if o.Basis != nil {
-			labels = append(labels, o.Basis.EntryLabel)
+		if o.Basis != nil && !hasEntryByName(o) {
+			labels = append(labels, o.Basis.EntryName)
 		}
 	}
 	return slices.ContainsFunc(labels, func(label string) bool {

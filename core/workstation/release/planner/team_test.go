@@ -181,9 +181,7 @@ func (tm *team) seal(v *history.Revision, m *history.Machine, basis *wire.OrderB
 		return entry, err
 	}
 	tm.sealed[sealedKey(entry.Source, m, entry.Name)] = true
-	if entry.Name != m.Name {
-		basis.EntryLabel = entry.Name
-	}
+	basis.EntryName = entry.Name
 	return entry, nil
 }
 
