@@ -94,12 +94,12 @@ install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX 
 uninstall: ## remove what make install has put below PREFIX
 	contrib/pack/uninstall.sh "$(DESTDIR)$(PREFIX)"
 
-demo: ## run the main job on two hosts of its own, in under two minutes
+demo: ## run the main job on two hosts of its own
 	@contrib/setup.sh demo
 	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
 	contrib/demo/demo.sh
 
-test: ## run the unit tests, the scripts, the guides and some tests on hosts, in 10 to 15 minutes
+test: ## run the unit tests, the scripts, the guides and some tests on hosts
 	contrib/test/run.sh first
 
 test-all: test ## make test, and then the slow tests that it has left
