@@ -15,10 +15,6 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 )
 
-// shutdownFile is an empty file in a session's directory. It says that the machine began to shut down while the
-// session ran.
-const shutdownFile = "shutdown"
-
 // shutdownGrace is how long a person's sessions can delay a shutdown.
 const shutdownGrace = 5 * time.Second
 
@@ -55,7 +51,7 @@ func (m *Manager) Outcome(id string) Outcome {
 		return Outcome{State: wire.SessionExited, Exit: result.Exit, CutOff: result.Code, Phase: result.Phase}
 	case err == nil:
 		o.State, o.Exit = wire.SessionExited, exit.Code
-		if o.CutOff == "" && exit.Signal != "" && shim.Marked(dir, shutdownFile) {
+		if o.CutOff == "" && exit.Signal != "" && shim.Marked(dir, shim.ShutdownFile) {
 			o.CutOff = wire.OrderShutDown
 		}
 	case starting || life == shim.Alive:
@@ -67,7 +63,7 @@ func (m *Manager) Outcome(id string) Outcome {
 		}
 	case life == shim.Unclear:
 		o.State = wire.SessionUnclear
-	case shim.Marked(dir, shutdownFile): // the shutdown killed the session host together with the command
+	case shim.Marked(dir, shim.ShutdownFile): // the shutdown killed the session host together with the command
 		o.State, o.Exit = wire.SessionExited, exitKilled
 		if o.CutOff == "" {
 			o.CutOff = wire.OrderShutDown
@@ -237,12 +233,13 @@ func (m *Manager) NoteShutdown(underway func(now time.Time) bool) {
 		return
 	}
 	for _, r := range running {
-		switch {
-		case r.Order != "":
-			if err := shim.Mark(m.dirOf(r.ID), shutdownFile); err != nil {
-				m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
-			}
-		case m.Delegated: // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
+		if r.Order == "" && !m.Delegated { // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
+			continue
+		}
+		if err := shim.Mark(m.dirOf(r.ID), shim.ShutdownFile); err != nil {
+			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
+		}
+		if r.Order == "" {
 			m.background.Go(func() { m.endForShutdown(r) })
 		}
 	}

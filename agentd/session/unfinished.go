@@ -141,7 +141,7 @@ func (m *Manager) continueOnce(id string, continued int) error {
 	if err != nil || unreadable != nil || continued == maxContinued {
 		return errHopeless
 	}
-	os.Remove(filepath.Join(dir, shutdownFile))
+	os.Remove(filepath.Join(dir, shim.ShutdownFile))
 	m.useCarrier(cfg)
 	cfg.Continues = true
 	cfg.Dir = dir
@@ -159,7 +159,7 @@ func (m *Manager) continueOnce(id string, continued int) error {
 // giveUp ends an unfinished session without a result.
 func (m *Manager) giveUp(id string, why error) {
 	m.Log.Error("cannot continue session", "session", id, "error", why)
-	os.Remove(filepath.Join(m.dirOf(id), shutdownFile))
+	os.Remove(filepath.Join(m.dirOf(id), shim.ShutdownFile))
 	if err := durable.Remove(filepath.Join(m.dirOf(id), shim.SavedFile)); err != nil {
 		m.Log.Warn("cannot end session", "session", id, "error", err)
 	}

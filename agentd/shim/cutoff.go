@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // Files in a session's directory that describe how the job is ended. None of them needs a data block, so they can be
@@ -58,13 +59,23 @@ func ReadCutOff(dir string) string {
 	return cause
 }
 
-// endedByShutdown returns frame.ExitStatus.Shutdown. `cause` counts only if none is recorded, because a session host takes the
-// signal that agentd sends before a shutdown for a kill.
-func endedByShutdown(dir, cause string) bool {
+// ShutdownFile is an empty file in a session's directory. It says that agentd has seen the machine begin to shut down while
+// the session ran.
+const ShutdownFile = "shutdown"
+
+// endedByShutdown returns the value for exit.Shutdown. It needs ShutdownFile, because a stray SIGTERM to the session host must
+// not turn a success into a failure. `cause` counts only if none is recorded, because a session host takes agentd's signal for a kill.
+func endedByShutdown(dir, cause string, exit frame.ExitStatus) bool {
+	if !Marked(dir, ShutdownFile) {
+		return false
+	}
 	if result, carried := ReadResult(filepath.Join(dir, ResultFile)); carried {
 		return result.Code == wire.OrderShutDown
 	}
-	return cmp.Or(ReadCutOff(dir), cause) == wire.OrderShutDown
+	if cause = cmp.Or(ReadCutOff(dir), cause); cause != "" {
+		return cause == wire.OrderShutDown
+	}
+	return exit.Gone || exit.Signal != ""
 }
 
 // Mark creates an empty file in a session's directory. An existing file keeps its modification time.

@@ -259,18 +259,23 @@ func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
 
 func TestClientLearnsOfShutdown(t *testing.T) {
 	for name, c := range map[string]struct {
-		recorded, cause string
-		want            bool
+		recorded, cause, signal string
+		underway, want          bool
 	}{
-		"the command finishes": {"", "", false},
-		"a person kills it":    {wire.OrderKilled, wire.OrderKilled, false},
-		"agentd ends it":       {wire.OrderShutDown, wire.OrderKilled, true},
-		"the system ends it":   {"", wire.OrderShutDown, true},
+		"the command finishes": {"", "", "", true, false},
+		"a person kills it":    {wire.OrderKilled, wire.OrderKilled, "TERM", true, false},
+		"agentd ends it":       {wire.OrderShutDown, wire.OrderKilled, "", true, true},
+		"the system ends it":   {"", wire.OrderShutDown, "", true, true},
+		"the system kills it":  {"", "", "KILL", true, true},
+		"a stray signal":       {"", wire.OrderShutDown, "", false, false},
 	} {
 		for way, receive := range clientsOfEnd {
 			s := newEndingSession(t, 1)
+			if c.underway {
+				Mark(s.cfg.Dir, ShutdownFile)
+			}
 			s.recordProgress(progress{cause: c.recorded})
-			s.finish(wire.SessionExit{}, c.cause)
+			s.finish(wire.SessionExit{Signal: c.signal}, c.cause)
 			got := receive(t, s, frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{}))
 			if bytes.Contains(got, []byte(`"shutdown":true`)) != c.want {
 				t.Errorf("%s, %s: got %q", name, way, got)

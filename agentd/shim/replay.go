@@ -39,7 +39,7 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if e, err := ReadExit(dir); err == nil {
 		exit = frame.ExitStatus{End: e.End, SessionExit: e.SessionExit}
 	}
-	exit.Shutdown = endedByShutdown(dir, "")
+	exit.Shutdown = endedByShutdown(dir, "", exit)
 	st, err := outputspool.Open(dir + "/" + SpoolDir)
 	if err != nil {
 		return nil, err

@@ -99,6 +99,9 @@ func (g *gaps) skipNote(size int64) string {
 // check returns an error if a pipe or a file has not got all output.
 func (g *gaps) check(exit *frame.ExitStatus) error {
 	if missing := g.missing.Load(); missing > 0 && !exit.Gone {
+		if exit.Shutdown {
+			return fault.New(fault.Failure, "output_missing", "the output lacks %d bytes; a shutdown or reboot has ended the command", missing)
+		}
 		return fault.New(fault.Failure, "output_missing", "the output lacks %d bytes; the command has exited with %d", missing, exit.Code)
 	}
 	return nil
