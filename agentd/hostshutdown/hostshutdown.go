@@ -66,7 +66,14 @@ func (m machine) underway(now time.Time) bool {
 	}
 	preparing := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.DBus.Properties", "Get", "ss", "org.freedesktop.login1.Manager", "PreparingForShutdown")
-	return preparing == "v b true" || m.ask("systemctl", "is-system-running") == "stopping"
+	if preparing == "v b true" {
+		return true
+	}
+	state := m.ask("systemctl", "is-system-running")
+	if state == tooSlow { // systemd is busiest while it stops its units
+		state = m.ask("systemctl", "is-system-running")
+	}
+	return state == "stopping"
 }
 
 func (m machine) underwayWithoutSystemd(now time.Time) bool {

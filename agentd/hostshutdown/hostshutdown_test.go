@@ -69,3 +69,17 @@ func FuzzDryRunIsNoSchedule(f *testing.F) {
 		}
 	})
 }
+
+func TestSlowSystemdIsAskedAgain(t *testing.T) {
+	answers := []string{"v b false", tooSlow, "stopping"}
+	m := machine{root: t.TempDir(), ask: func(...string) (answer string) {
+		answer, answers = answers[0], answers[1:]
+		return answer
+	}}
+	if err := os.MkdirAll(filepath.Join(m.root, "run/systemd/system"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if !m.underway(time.Now()) {
+		t.Error("the shutdown went unnoticed")
+	}
+}
