@@ -121,7 +121,7 @@ func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
 	}
 	for _, m := range s.needs.Concerned {
 		if move, moved := moves[m.ID]; moved && move.Entry.Name == "" {
-			notef("fleet: warning: %s has left %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), move.Left, name)
+			notef("fleet: warning: %s no longer has the name or label %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), move.Left, name)
 		}
 	}
 	if s.needs.NoGood {
