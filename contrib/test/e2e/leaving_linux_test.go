@@ -175,7 +175,7 @@ func (b devBox) depart(d *departure) {
 		d.client.Process.Kill()
 	}
 	d.client.Wait()
-	b.waitForSession(d.name+" without a client", func(s wire.Session) bool { return s.Name == d.name && s.Clients == 0 })
+	b.waitForSession(d.name+" without a client", func(s wire.Session) bool { return s.Name == d.name && s.PID != 0 && s.Clients == 0 })
 }
 
 func (b devBox) awaitFile(name, want string) {

@@ -64,7 +64,7 @@ func (b devBox) followsWindowThatTypes() {
 	if err := pty.Setsize(narrow.terminal, &pty.Winsize{Rows: 20, Cols: 60}); err != nil {
 		b.t.Fatal(err)
 	}
-	pid := b.waitForSession("the session", func(s wire.Session) bool { return s.Name == "size" }).PID
+	pid := b.waitForSession("the session", func(s wire.Session) bool { return s.Name == "size" && s.PID != 0 }).PID
 	b.nothing(b.h, "dana", fmt.Sprintf("stty -F /proc/%d/fd/0 size | grep -v 60", pid))
 	wide.answers("second", "second is 300")
 	narrow.answers("third", "third is 60")
@@ -87,7 +87,7 @@ func (b devBox) showsSameScreenAsTmux() {
 	first := b.typing("attach", "box", "vim")
 	first.shows("wide ")
 	first.leaves()
-	pid := b.waitForSession("vim", func(s wire.Session) bool { return s.Name == "vim" }).PID
+	pid := b.waitForSession("vim", func(s wire.Session) bool { return s.Name == "vim" && s.PID != 0 }).PID
 	tmux("new", "-d", "cat") // keeps the server running
 	defer tmux("kill-server")
 	for i, columns := range []string{"80", "80", "50"} {
