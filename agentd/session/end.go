@@ -63,7 +63,7 @@ func (m *Manager) Outcome(id string) Outcome {
 		}
 	case life == shim.Unclear:
 		o.State = wire.SessionUnclear
-	case shim.Marked(dir, shim.ShutdownFile): // the shutdown killed the session host together with the command
+	case shim.Marked(dir, shim.ShutdownFile) && !m.isOfPerson(id): // the shutdown killed the session host together with the command
 		o.State, o.Exit = wire.SessionExited, exitKilled
 		if o.CutOff == "" {
 			o.CutOff = wire.OrderShutDown
@@ -72,6 +72,12 @@ func (m *Manager) Outcome(id string) Outcome {
 		o.State = wire.SessionGone
 	}
 	return o
+}
+
+// isOfPerson reports whether a session is known to have no order. Only an order needs an exit code where none was recorded.
+func (m *Manager) isOfPerson(id string) bool {
+	r, err := m.load(id)
+	return err == nil && r.Order == ""
 }
 
 // Warning returns wire.OrderRecord.Warning for the session of an order that has ended.

@@ -193,6 +193,19 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 	if !programs.Await(patience, func() bool { return a.Outcome(id).CutOff == wire.OrderShutDown }) {
 		t.Errorf("%+v", a.Outcome(id))
 	}
+
+	// A person's session gets no exit code that nobody has seen.
+	id, err := a.Create(t.Context(), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := shim.Mark(a.dirOf(id), shim.ShutdownFile); err != nil {
+		t.Fatal(err)
+	}
+	kill(a, id, syscall.SIGKILL)
+	if !programs.Await(patience, func() bool { return a.Outcome(id).State == wire.SessionGone }) {
+		t.Errorf("%+v", a.Outcome(id))
+	}
 }
 
 func TestRepairStartsBesideAloneOrder(t *testing.T) {
