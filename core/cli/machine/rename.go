@@ -25,7 +25,7 @@ func renameCommand() *command.Command {
 		Name:       "rename",
 		Args:       "MACHINE NAME",
 		Summary:    "rename a machine",
-		Help:       "The new name overrides the default name, which is the machine's host name. In a team, names are unique. Elsewhere, if another machine has the same name, fleet says so, and you must then use the machine ID in commands.",
+		Help:       "The new name overrides the default name, which is the machine's host name. In a team, names are unique. Elsewhere, if another machine has the same name, fleet says so, and you must then use the machine ID in commands. If a release has an --each entry for the former name, run fleet release sync afterwards.",
 		Flags:      command.JSONFlags(false),
 		Min:        2,
 		Max:        2,

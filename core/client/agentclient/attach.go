@@ -72,8 +72,8 @@ const DefaultPatience = 2 * time.Minute
 // Forever is the patience of a client that reconnects until its context ends.
 const Forever = 100 * 365 * 24 * time.Hour
 
-// lastAck limits how long the client tries to send its last acknowledgement before it disconnects. Without it,
-// the session of a pipe waits for a client that has left.
+// lastAck limits how long the client tries to send its last acknowledgement before it disconnects. If that frame is
+// lost, the session of a pipe waits for a client that has left.
 const lastAck = time.Second
 
 // readTimeout is how long the client waits for more data after a failed write before it closes the
