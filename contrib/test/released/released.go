@@ -29,6 +29,7 @@ var All = []Release{
 	{Commit: "4181a42f70bde36eff2019f5f94d5658a8a1434f", Version: "0.1.0-1831-g4181a42f"},
 	{Commit: "ce7e2f90ec2478de204d6356c7080ccfcf9b26c4", Version: "0.1.0-2108-gce7e2f90"},
 	{Commit: "4327fdef0249d16c5eccddb3233645003e802bf8", Version: "0.1.0-2297-g4327fdef"},
+	{Commit: "be18c53534eef2fbd395512ee6fd41f55fb147bd", Version: "0.1.0-2398-gbe18c535"},
 }
 
 var (
