@@ -242,7 +242,9 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 		}
 		t.CloseManager(m)
 	}
-	if best == 0 {
+	if ctx.Err() != nil { // an interrupt makes plugins fail
+		t.failed("service", begin, ctx.Err())
+	} else if best == 0 {
 		t.failed("service", begin, osservice.NoManager(scope, why, steps.UseUserScope))
 	} else if unwritable != nil {
 		t.failed("service", begin, unwritable)

@@ -1,9 +1,12 @@
 package osservice
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -15,5 +18,17 @@ func TestNoManagerSaysWhy(t *testing.T) {
 		if err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	launcher := Launcher{Launch: func(context.Context, string) (Manager, error) {
+		interrupt()
+		return nil, errors.New("the plugin exited")
+	}}
+	_, _, err := launcher.Best(ctx, plugin.Managers{Names: []string{"systemd", "plain"}}, agentpath.User)
+	if err == nil || fault.Of(err).Exit != fault.Interrupted {
+		t.Errorf("got %v, want an interrupt", err)
 	}
 }

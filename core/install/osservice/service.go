@@ -69,10 +69,13 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 		})
 	}
 	wg.Wait()
+	// An interrupt makes plugins fail, which says nothing about the machine. The best one may be among them.
+	interrupted := ctx.Err()
 	best := -1
 	why := slices.Clone(managers.Refused)
 	for i, c := range all {
 		switch {
+		case interrupted != nil:
 		case c.err != nil:
 			why = append(why, names[i]+": "+c.err.Error())
 		case Unusable(c.found, scope) != "":
@@ -88,6 +91,9 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 		if err := c.manager.Close(); err != nil {
 			l.Notef("cannot stop the service manager plugin: %v", err)
 		}
+	}
+	if interrupted != nil {
+		return nil, sdk.Detection{}, fmt.Errorf("cannot choose a service manager: %w", interrupted)
 	}
 	if best < 0 {
 		if len(why) == 1 && len(all) == 1 && all[0].err != nil {
