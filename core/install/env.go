@@ -47,6 +47,8 @@ type Env struct {
 	ssh.Connector
 	// SudoWithPassword calls BecomeRoot with the person's password.
 	SudoWithPassword func(ctx context.Context, c *ssh.Conn) error
+	// ExplainSudo prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no such prompt.
+	ExplainSudo func(line string)
 
 	Artifacts *addplugins.Composer
 	// Losses has the plugins that Update removes, or may downgrade.

@@ -34,10 +34,14 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", err
 	}
 	renamed := s.Spec.Name != osservice.RecordedName(inst.Dirs.Data, inst.Record)
+	if op.env.ExplainSudo != nil {
+		s.LingerAsRoot = op.lingerAsRoot
+	}
 	reg, err := s.Register(ctx)
 	if err != nil {
 		return false, "", err
 	}
+	op.progress.Doc.StopsAtLogout = reg.StopsAtLogout
 	inst.Record = &reg.Record
 	raised, err := inst.RaiseLimits(ctx, s)
 	if err != nil {

@@ -245,6 +245,12 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if c.Interactive() && !c.WantsJSON() {
 		installer.Ask = progress.Ask(c.Call)
 	}
+	if installer.Ask != nil && !opts.yes {
+		installer.ExplainSudo = func(line string) {
+			progress.Done()
+			c.Notef("%s", line)
+		}
+	}
 	installer.Agree = asker(c.Call, opts.yes, progress.Done)
 	namesakes := newReplacer(c, plane, client, installer.Agree)
 	namesakes.moves = moves
@@ -264,6 +270,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if !c.WantsJSON() {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
 	}
+	defer warnOfLogout(c.Notef, doc)
 	if err := noteGivenName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
 		return err
 	}
@@ -274,4 +281,14 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		opts.catchUp.Add(doc.Machine.ID)
 	}
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
+}
+
+// warnOfLogout ends an install with the command that keeps its agent running, if fleet could not run that command.
+func warnOfLogout(notef func(string, ...any), doc *wire.Install) {
+	if b := doc.StopsAtLogout; b != nil {
+		notef("fleet: warning: %s, and so will its sessions", b.Detail)
+		if b.Remedy != "" {
+			notef("To fix this, run on %s: %s", doc.Host, b.Remedy)
+		}
+	}
 }

@@ -95,6 +95,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if err != nil {
 		return what, err
 	}
+	defer warnOfLogout(at.Notef, doc)
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)

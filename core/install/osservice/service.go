@@ -145,6 +145,8 @@ type Service struct {
 	// Register calls Sudo only if lingering cannot be enabled without sudo. If Sudo is nil, Register does not use
 	// sudo.
 	Sudo func(ctx context.Context) (bool, error)
+	// LingerAsRoot is the last resort for lingering. It may prompt for the sudo password, and can be nil.
+	LingerAsRoot func(ctx context.Context)
 
 	said string // the error and output from the last start attempt, which Failure reports
 }
@@ -155,6 +157,8 @@ type Registration struct {
 	Changed bool       // a service file has changed
 	Before  sdk.Status // the service's status before Register enabled it
 	Caveats []string   // limitations of the service, to show to the person
+	// StopsAtLogout is set if the service needs lingering, and it is still disabled.
+	StopsAtLogout *wire.Blocker
 }
 
 // Register writes the service files and the service record, and enables the service. It
@@ -218,14 +222,14 @@ func (s *Service) Register(ctx context.Context) (r Registration, err error) {
 		}
 	}
 	if s.Spec.Scope == sdk.ScopeUser {
-		r.Caveats = append(r.Caveats, s.linger(ctx)...)
+		s.linger(ctx, &r)
 	}
 	return r, nil
 }
 
-// linger enables systemd lingering if the service needs it to keep running after logout. On failure, it returns
-// a warning to show to the person.
-func (s *Service) linger(ctx context.Context) []string {
+// linger enables systemd lingering if the service needs it to keep running after logout. On failure, it adds
+// a warning to r.
+func (s *Service) linger(ctx context.Context, r *Registration) {
 	l, err := s.Manager.Linger(ctx, s.Host, s.Spec, true)
 	if err == nil && !l.Enabled && s.Sudo != nil {
 		var can bool
@@ -234,18 +238,22 @@ func (s *Service) linger(ctx context.Context) []string {
 			l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
 		}
 	}
+	if err == nil && !l.Enabled && s.LingerAsRoot != nil {
+		s.LingerAsRoot(ctx)
+		l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
+	}
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:
-		return []string{"cannot check whether lingering is enabled for the account: " + err.Error()}
+		r.Caveats = append(r.Caveats, "cannot check whether lingering is enabled for the account: "+err.Error())
 	case !l.Enabled:
 		caveat := "the agent will stop when the account logs out"
+		r.StopsAtLogout = &wire.Blocker{Code: wire.CodeLingerDisabled, Severity: wire.SeverityBlock, Detail: caveat, Remedy: l.Remedy}
 		if remedy := fault.SuggestedBy(s.Manager.Description().Name, l.Remedy); remedy != "" {
 			caveat += "; " + remedy
 		}
-		return []string{caveat}
+		r.Caveats = append(r.Caveats, caveat)
 	}
-	return nil
 }
 
 // AwaitRunning waits until the service manager reports that the service is running.

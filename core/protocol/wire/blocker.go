@@ -13,6 +13,14 @@ const (
 	CodeDepotBlocked  = "depot_blocked"  // the machine's proxy does not allow the depot
 )
 
+// Codes of the blockers that a logout or a reboot makes serious. CodeNotAtBoot is also the code with which a machine
+// refuses OrderPhases.Reboot.
+const (
+	CodeLingerDisabled = "linger_disabled"
+	CodeLoginBound     = "login_bound_service"
+	CodeNotAtBoot      = "not_at_boot"
+)
+
 // CodeDiskForgets is the warning of a machine whose data directory loses its changes at each boot, and the code of
 // every refusal for that reason.
 const CodeDiskForgets = "disk_forgets"

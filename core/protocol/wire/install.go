@@ -17,6 +17,8 @@ type Install struct {
 	Artifact *InstallArtifact `json:"artifact"`
 	Steps    []Step           `json:"steps"`
 	Matched  Matched          `json:"matched"`
+	// StopsAtLogout is set if the install could not enable the lingering that the agent needs.
+	StopsAtLogout *Blocker `json:"stops_at_logout,omitempty"`
 	// Error is set only when the command reports on several hosts and this one failed.
 	Error *CLIErrorDetail `json:"error,omitempty"`
 }

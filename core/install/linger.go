@@ -1,0 +1,42 @@
+package install
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// lingerWithin is shorter than the step's timeout, so that an unanswered prompt does not fail the install.
+const lingerWithin = 3 * time.Minute
+
+// lingerAsRoot enables lingering through sudo, which may prompt for a password. It uses a second connection, because a
+// connection cannot return from sudo. A failure is not fatal: the install ends with the command to run instead.
+func (op *installer) lingerAsRoot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, lingerWithin)
+	defer cancel()
+	env := *op.env
+	prompted := false
+	env.SudoWithPassword = func(ctx context.Context, c *ssh.Conn) error {
+		prompted = true
+		op.env.ExplainSudo("To keep the agent and its sessions running after you log out, fleet must enable lingering as root.")
+		return op.env.SudoWithPassword(ctx, c)
+	}
+	root := env.newOwnedSSH(op.opts.Host, op.opts.SSH)
+	root.sudo = true
+	defer root.close()
+	err := root.dial(ctx, nil)
+	if err == nil {
+		script := hostshell.Script{Body: `loginctl enable-linger "$1"`, Args: []string{strconv.Itoa(op.inst.Facts.UID)}}
+		_, err = hostshell.OutputOf(root.Run(ctx, script))
+	}
+	switch {
+	case err == nil:
+	case prompted:
+		op.env.ExplainSudo("Cannot enable lingering: " + err.Error())
+	default:
+		op.env.Verbosef("cannot enable lingering through sudo: %v", err)
+	}
+}
