@@ -336,6 +336,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
 	a.latched.Store(a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present())
+	a.recordUnattendedStart()
 	a.boots = countBoot(a.Dirs.Data, hostshutdown.BootID())
 	a.lookAtMount()
 	a.loadProxy()

@@ -21,18 +21,23 @@ func countBoot(data, boot string) int64 {
 	if boot == "" {
 		return 0
 	}
-	file := filepath.Join(data, agentpath.BootsFile)
-	text, _ := durable.ReadPrivate(file, 256) // without a usable file, the count begins again
-	number, last, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
-	count, _ := strconv.ParseInt(number, 10, 32)
+	count, last := readBoots(data)
 	if last == boot {
 		return count
 	}
 	count++
-	if durable.WriteFile(file, fmt.Appendf(nil, "%d %s\n", count, boot), 0o600) != nil {
+	if durable.WriteFile(filepath.Join(data, agentpath.BootsFile), fmt.Appendf(nil, "%d %s\n", count, boot), 0o600) != nil {
 		return 0
 	}
 	return count
+}
+
+// readBoots returns how many boots the data directory has recorded, and the ID of the last one.
+func readBoots(data string) (count int64, last string) {
+	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.BootsFile), 256) // without a usable file, the count begins again
+	number, last, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
+	count, _ = strconv.ParseInt(number, 10, 32)
+	return count, last
 }
 
 func (a *Agent) lookAtMount() { a.inMemory.Store(new(volatile.Reason(a.Dirs.Data))) }

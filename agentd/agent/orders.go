@@ -45,6 +45,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	r.Signers = a.readableSigners
 	r.MeetingsOff = a.meetingsOff
 	a.endUntrustedSessions()
+	sessions.rebootStrands = a.rebootStrands
 	sessions.runtime = a.Dirs.Runtime
 	sessions.openEach = r.Gate.OpenEach
 	a.continueOrders(j)

@@ -32,6 +32,8 @@ type orderSessions struct {
 	checks     releaseChecks
 	settle     func() // see Agent.settleReleases
 	openEach   func(sealed []byte) ([]byte, error)
+
+	rebootStrands func() bool
 }
 
 // Start implements order.Sessions.
@@ -89,6 +91,9 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		if err := hostshutdown.CanReboot(ctx); err != nil {
 			s.sessions.Log.Warn("the agent's account cannot reboot this machine", "order", o.ID)
 			return cmp.Or(ctx.Err(), error(&order.NotStarted{State: wire.OrderRefused, Code: wire.OrderCannotReboot}))
+		}
+		if s.rebootStrands() {
+			return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeNotAtBoot}
 		}
 	}
 	// Ask only here and not before each claim, because the question starts programs.

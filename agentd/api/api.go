@@ -91,6 +91,8 @@ type Server struct {
 	// AwaitsGroups reports whether agentd is about to restart to pick up the account's new groups (see
 	// agent.Agent.AwaitsGroups). It can be nil.
 	AwaitsGroups func(ctx context.Context, ask bool) bool
+	// SessionWarning returns the text of wire.HeaderWarning, or "". It can be nil.
+	SessionWarning func(ctx context.Context) string
 
 	once      sync.Once
 	forwards  chan struct{}

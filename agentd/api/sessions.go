@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -91,6 +92,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			return scopeError(scope)
 		}
 	}
+	s.warnOfLogout(w, r)
 	leave := func() {}
 	if req.Workspace != "" {
 		var err error
@@ -121,6 +123,15 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 		return sessionError(err)
 	}
 	return answerWith(w, http.StatusCreated, visible(r, *one))
+}
+
+func (s *Server) warnOfLogout(w http.ResponseWriter, r *http.Request) {
+	if s.SessionWarning == nil {
+		return
+	}
+	if text := s.SessionWarning(r.Context()); text != "" {
+		w.Header().Set(wire.HeaderWarning, url.PathEscape(text))
+	}
 }
 
 // checkDraining refuses to start a session while the machine drains. It accepts a repeated request
@@ -215,7 +226,11 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 	defer nc.Close()
 	nc.SetDeadline(time.Now().Add(headerTimeout))
 	io.WriteString(rw, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeSession+
-		"\r\n"+wire.HeaderSession+": "+id+"\r\n"+wire.HeaderFirst+": "+strconv.Itoa(len(first))+"\r\n\r\n")
+		"\r\n"+wire.HeaderSession+": "+id+"\r\n"+wire.HeaderFirst+": "+strconv.Itoa(len(first))+"\r\n")
+	if warning := w.Header().Get(wire.HeaderWarning); warning != "" {
+		io.WriteString(rw, wire.HeaderWarning+": "+warning+"\r\n")
+	}
+	io.WriteString(rw, "\r\n")
 	err = rw.Flush()
 	brought := bytes.NewReader(first)
 	r := frame.NewReader(io.MultiReader(brought, rw.Reader))

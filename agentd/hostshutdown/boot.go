@@ -19,16 +19,33 @@ func (m machine) bootID() string {
 	if id == "" {
 		return ""
 	}
-	stat := m.read("proc/1/stat") // see proc_pid_stat(5)
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	const startTime = 22 - 3 // the fields after the name begin with the third
-	if len(fields) > startTime {
-		id += "." + fields[startTime]
+	if ticks := m.initStart(); ticks != "" {
+		id += "." + ticks
 	}
 	if soft := m.softReboot(); soft > 0 {
 		id += ".s" + strconv.FormatUint(soft, 36)
 	}
 	return id
+}
+
+// initStart returns the start time of the first process, in hundredths of a second since the kernel's boot, or "".
+func (m machine) initStart() string {
+	stat := m.read("proc/1/stat") // see proc_pid_stat(5)
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	const startTime = 22 - 3 // the fields after the name begin with the third
+	if len(fields) <= startTime {
+		return ""
+	}
+	return fields[startTime]
+}
+
+// justBooted reports whether the first process started less than five minutes ago.
+func (m machine) justBooted() bool {
+	const withinS = 300
+	seconds, _, _ := strings.Cut(m.read("proc/uptime"), " ")
+	uptime, err := strconv.ParseFloat(seconds, 64)
+	ticks, _ := strconv.ParseFloat(m.initStart(), 64) // hidepid hides that process
+	return err == nil && uptime-ticks/100 < withinS
 }
 
 // softReboot returns a number that differs after each soft reboot, or 0 before the first one. reboot(8) makes a soft

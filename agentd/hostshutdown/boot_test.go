@@ -90,3 +90,21 @@ func TestSlowAnswerDoesNotHideSoftReboot(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestJustBooted(t *testing.T) {
+	const container = "1 (init) S 0 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 500000 0"
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  bool
+	}{
+		"early":              {map[string]string{"proc/uptime": "299.5 10.0"}, true},
+		"late":               {map[string]string{"proc/uptime": "300.5 10.0"}, false},
+		"early in container": {map[string]string{"proc/uptime": "5010.0 10.0", "proc/1/stat": container}, true},
+		"late in container":  {map[string]string{"proc/uptime": "5310.0 10.0", "proc/1/stat": container}, false},
+		"no /proc":           {nil, false},
+	} {
+		if got := machineWith(t, c.files, nil).justBooted(); got != c.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}

@@ -12,6 +12,7 @@ package agentclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -54,6 +55,8 @@ type Client struct {
 	// Machine is the machine's name, quoted for the shell. Hints use it in the commands that they suggest. Set it
 	// before the first request, or leave it empty.
 	Machine string
+	// Warn, if set, receives the agent's warning about a new session.
+	Warn func(text string)
 
 	dialer Dialer
 	http   *http.Client
@@ -150,6 +153,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		}
 		c.answered.Store(true)
 		if resp.StatusCode < 300 {
+			c.passWarning(resp)
 			return resp, nil
 		}
 		refused := refusal(resp)
@@ -506,6 +510,13 @@ func (c *Client) stream(ctx context.Context, method, path string, in any) (*Stre
 	}
 	n, _ := strconv.Atoi(resp.Header.Get(wire.HeaderFirst))
 	return &Stream{Session: resp.Header.Get(wire.HeaderSession), rw: rw, begun: n > 0, Reader: frame.NewReader(rw)}, nil
+}
+
+func (c *Client) passWarning(resp *http.Response) {
+	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderWarning)) // "" if it is malformed
+	if text != "" && c.Warn != nil {
+		c.Warn(fault.ForMachine(text, cmp.Or(c.Machine, "MACHINE")))
+	}
 }
 
 func (c *Client) upgrade(ctx context.Context, method, path string, in any, protocol string) (*http.Response, error) {

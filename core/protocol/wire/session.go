@@ -20,6 +20,9 @@ const (
 	// HeaderFirst says how many bytes of SessionRequest.First the agent consumed. Older agents ignore that
 	// field and omit the header.
 	HeaderFirst = "Fleet-First"
+
+	// HeaderWarning accompanies a new session that will not survive a logout. Its value is a percent-encoded line for the user.
+	HeaderWarning = "Fleet-Warning"
 )
 
 // Schema names for the JSON documents that describe sessions.

@@ -84,6 +84,7 @@ const (
 	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
 	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
 	BootsFile          = "boots"           // how many boots the directory has seen, and the ID of the last one
+	UnattendedFile     = "unattended"      // the ID of the last boot that started the agent without a user
 	LatchFile          = "latch"
 	DrainFile          = "drain"        // while this file exists, the machine starts no new sessions
 	ServiceDir         = "service"      // the scripts and state of some service managers

@@ -40,6 +40,13 @@ func (via Reach) AgentOf(ctx context.Context, one *fanout.One) (*Agent, error) {
 	}
 	client := agentclient.New(target)
 	client.Machine = command.Quote(one.Label())
+	client.Warn = func(text string) {
+		end := "\n"
+		if command.IsTerminal(one.Stderr) { // it may be in raw mode already
+			end = "\r\n"
+		}
+		one.Stderr.Printf("fleet: warning: %s: %s"+end, one.Label(), text)
+	}
 	return &Agent{Client: client, Target: target, One: one}, nil
 }
 

@@ -84,6 +84,8 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 		return []remedy.Step{remedy.Look("the machine has lost its record of the order; if its disk forgets changes at a boot, this has the remedy", "show", name)}
 	case wire.CodeDiskForgets:
 		return []remedy.Step{remedy.Look("the machine's disk would forget the order at the reboot; for the remedy", "show", name)}
+	case wire.CodeNotAtBoot:
+		return []remedy.Step{remedy.Look("the agent would not start again after the reboot; for the remedy", "show", name)}
 	case wire.OrderCannotReboot:
 		return []remedy.Step{remedy.Fix("--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot")}
 	case wire.OrderReleaseOlder:

@@ -1,0 +1,78 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/agentd/hostshutdown"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// This file keeps users from relying on an agent that will not survive a logout or a reboot.
+
+// reprobeWithin limits how long a session waits for the probes on a machine that seems to stop at logout.
+const reprobeWithin = 5 * time.Second
+
+// logoutWarning returns a warning if sessions stop at the account's last logout, or "".
+func (a *Agent) logoutWarning(ctx context.Context) string {
+	// Without lingering, the agent has often just started with this login. The user may also have just run the remedy.
+	if a.logoutBlocker() != nil || a.mayLackLingering() {
+		ctx, cancel := context.WithTimeout(ctx, reprobeWithin)
+		defer cancel()
+		a.probeNow(ctx) // after a failure, the previous result counts
+	}
+	b := a.logoutBlocker()
+	if b == nil {
+		return ""
+	}
+	return "this session will stop when the account logs out (" + b.Code + "); the machine suggests: " + b.Remedy
+}
+
+func (a *Agent) logoutBlocker() *wire.Blocker {
+	blockers, _ := a.probes.Blockers()
+	return cmp.Or(wire.FindBlocker(blockers, wire.CodeLingerDisabled), wire.FindBlocker(blockers, wire.CodeLoginBound))
+}
+
+// mayLackLingering is a cheap test that spares other machines the wait for the first run of the probes.
+func (a *Agent) mayLackLingering() bool {
+	const needLinger = "linger" // sdk.NeedLinger; agentd does not link the SDK
+	_, probed := a.probes.Blockers()
+	if probed || a.record.Scope != agentpath.User || !slices.Contains(a.record.Needs, needLinger) {
+		return false
+	}
+	_, err := os.Stat(filepath.Join("/var/lib/systemd/linger", a.record.Account))
+	return err != nil
+}
+
+// recordUnattendedStart notes that this boot started the agent without a user's help. Call it before countBoot.
+func (a *Agent) recordUnattendedStart() {
+	boot := hostshutdown.BootID()
+	count, last := readBoots(a.Dirs.Data)
+	isFirstOfBoot := count > 0 && last != boot
+	if !isFirstOfBoot || a.Getenv("SSH_CONNECTION") != "" || !hostshutdown.Unattended() {
+		return
+	}
+	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), []byte(boot), 0o600); err != nil {
+		a.Log.Warn("cannot record that the agent started at boot", "error", err)
+	}
+}
+
+// rebootStrands reports whether the agent would stay down after a reboot. The probes do not know every way to start it,
+// such as rc.local, so an unattended start in this boot overrules their warning.
+func (a *Agent) rebootStrands() bool {
+	blockers, _ := a.probes.Blockers()
+	if wire.FindBlocker(blockers, wire.CodeLingerDisabled) != nil { // only a login can have started the agent
+		return true
+	}
+	if wire.FindBlocker(blockers, wire.CodeNotAtBoot) == nil {
+		return false
+	}
+	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), 256)
+	return err != nil || string(boot) != hostshutdown.BootID()
+}
