@@ -26,6 +26,7 @@ func TestSetupTurnsOnNotifications(t *testing.T) {
 	mail := "--mail-to ops@example.com --smtp smtp://" + smtp
 	w.setup(server, 0, "sent a test message", mail+" --url https://"+server.Addr())
 	hear("Subject: fleet: this is a test message")
+	hear("\nMessage-ID: <")
 	w.sh(server, "dana", "cd; echo http://"+hook+"/ >webhook; echo lentils >password")
 	w.setup(server, 0, "sent a test message", "--webhook-file webhook")
 	hear(`"event":"plane.test"`)

@@ -8,10 +8,12 @@
 set -eu
 : "${NOTIFY_SMTP:?}" "${NOTIFY_FROM:?}" "${NOTIFY_TO:?}"
 if [ -n "${NOTIFY_NETRC:-}" ]; then set -- --ssl-reqd --netrc-file "$NOTIFY_NETRC"; fi
+domain=${NOTIFY_FROM##*@} # for the Message-ID, without which Gmail bounces a mail
 {
   echo "From: $NOTIFY_FROM
 To: $NOTIFY_TO
 Date: $(date -R)
+Message-ID: <$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')@$domain>
 Subject: fleet: $FLEET_SUMMARY
 MIME-Version: 1.0
 Content-Type: text/plain; charset=utf-8
