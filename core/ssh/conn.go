@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,6 +21,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire/macprivacy"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
@@ -310,10 +312,27 @@ func (p *Peer) Refused(text string) error {
 	}
 	// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.
 	// In all other cases, sshlogin.Refusal adds a reason after the closing parenthesis.
-	if hint := p.auth.hint(strings.HasSuffix(text, ")")); hint != "" {
+	if hint := strings.TrimSpace(p.auth.hint(strings.HasSuffix(text, ")")) + "\n" + p.passwordHint(text)); hint != "" {
 		return f.WithHint("%s", hint)
 	}
 	return f
+}
+
+// passwordHint returns a hint for a host that offers a password login, or "". It reads the text of an sshlogin.Refusal,
+// because only that text arrives from a transport plugin.
+func (p *Peer) passwordHint(text string) string {
+	_, list, _ := strings.Cut(text, "Permission denied (")
+	list, reason, _ := strings.Cut(list, ")")
+	methods := strings.Split(list, ",")
+	offersPassword := slices.Contains(methods, "password") || slices.Contains(methods, "keyboard-interactive")
+	if !offersPassword || strings.Contains(reason, "accept") { // the host has the key already
+		return ""
+	}
+	install := hostshell.CommandLine([]string{"ssh-copy-id", "-p", strconv.Itoa(p.Config.Port), p.Config.User + "@" + p.Config.Alias})
+	if !slices.Contains(methods, "publickey") {
+		return "set PubkeyAuthentication yes in the host's sshd_config, then install your key: " + install
+	}
+	return "if you log in with a password, install your key first: " + install
 }
 
 // Lost returns an error if the connection was lost at a jump host or because a proxy

@@ -264,6 +264,9 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 			continue
 		}
+		if needsKey := c.conf != twofold; strings.Contains(f.Hint, "ssh-copy-id -p ") != needsKey {
+			t.Errorf("%s: the hint is %q", what, f.Hint)
+		}
 		for _, w := range c.words {
 			if !strings.Contains(f.Msg, w) {
 				t.Errorf("%s: %q is not in %q", what, w, f.Msg)

@@ -46,9 +46,11 @@ type rootAccess struct {
 const rootPreamble = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbin:/bin; ` +
 	`unset LC_ALL TMPDIR SSH_AUTH_SOCK XDG_DATA_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS; `
 
-// writableScript prints the directories on the way to $1 that another account can change. It is a part of sudo's command
-// line, which saves a round trip and a process, so it follows the rules of the constant "command" too.
-const writableScript = `d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then set -- "$@" "$d"; fi; d=${d%/*}; done; ` +
+// writableScript prints the name of a missing tool, or else the directories on the way to $1 that another account can
+// change. It is a part of sudo's command line, which saves a round trip and a process, so it
+// follows the rules of the constant "command" too.
+const writableScript = `for t in dd find; do command -v $t >/dev/null || { echo $t; exit; }; done; ` +
+	`d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then set -- "$@" "$d"; fi; d=${d%/*}; done; ` +
 	`find -H "$@" -prune "(" -perm -020 -o -perm -002 ")" -print -o -user 0 -o -print`
 
 // sudoCommand starts sudo with the prompt $2, and kills it at its prompt number $1, which fleet will not answer. Every gentler
@@ -184,11 +186,16 @@ func (c *Conn) checkRootData(ctx context.Context, sh *shell, end string) error {
 	if err != nil {
 		return c.lost(ctx, err, sh)
 	}
-	if dir := lastLine(string(out)); dir != "" {
-		return fault.New(fault.Refused, "data_unusable", "another account than root can change %q at %s, so root runs nothing from there", dir, c.Config).
+	switch found := lastLine(string(out)); {
+	case found == "":
+		return nil
+	case !strings.HasPrefix(found, "/"):
+		return fault.New(fault.Refused, "unsupported_platform", "%s has no %q in /usr/bin or /bin; fleet does not support sudo on such systems, as on NixOS", c.Config, found).
+			WithHint("install the agent in your own account, without --sudo")
+	default:
+		return fault.New(fault.Refused, "data_unusable", "another account than root can change %q at %s, so root runs nothing from there", found, c.Config).
 			WithHint("check what the directory contains; then give it to root, and remove the write permission of its group and of others")
 	}
-	return nil
 }
 
 // gatewayScript runs the first installed version that has a gateway. The current one may be too old, or be missing during
