@@ -509,7 +509,7 @@ func TestCopyOfSparseFileIsSparse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const size = 1 << 34
+	const size = sparseSize
 	_, err = f.WriteAt([]byte("in the middle"), size/2+12345)
 	if err := errors.Join(err, f.Truncate(size), f.Close()); err != nil {
 		t.Skipf("no large files here: %v", err)

@@ -20,6 +20,7 @@ func TestGeneratedFilesArriveWithTheirContent(t *testing.T) {
 				t.Skip(err)
 			}
 			to := t.TempDir() + "/to"
+			t.Cleanup(func() { os.Chmod(to, 0o700) }) // the copy of a read-only directory is read-only too
 			o := attempt{from: c.from, to: to}.run(t)
 			if got, _ := os.ReadFile(to + c.file); string(got) != string(want) {
 				t.Errorf("got %q, want %q: %+v", got, want, o)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"hash/maphash"
 	"io"
 	"os"
@@ -244,32 +243,5 @@ func (s *Sender) spans(o *outFile, each func(hole bool, first, count int64) erro
 	if !o.sparse {
 		return each(false, 0, count)
 	}
-	for at := int64(0); at < count; {
-		data, err := unix.Seek(int(o.file.Fd()), at*BlockSize, seekData)
-		switch {
-		case errors.Is(err, unix.ENXIO):
-			data = count * BlockSize
-		case err != nil: // the file system does not report holes
-			return each(false, at, count-at)
-		}
-		if first := min(data/BlockSize, count); first > at {
-			if err := each(true, at, first-at); err != nil {
-				return err
-			}
-			at = first
-		}
-		if at == count {
-			return nil
-		}
-		hole, err := unix.Seek(int(o.file.Fd()), max(data, at*BlockSize), seekHole)
-		if err != nil {
-			return each(false, at, count-at)
-		}
-		next := min(max(blocks(hole), at+1), count)
-		if err := each(false, at, next-at); err != nil {
-			return err
-		}
-		at = next
-	}
-	return nil
+	return o.sparseSpans(count, each)
 }
