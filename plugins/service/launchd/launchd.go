@@ -55,6 +55,8 @@ type job struct {
 	StandardOutPath        string   `plist:"StandardOutPath,omitempty"`
 	StandardErrorPath      string   `plist:"StandardErrorPath,omitempty"`
 	LimitLoadToSessionType []string `plist:"LimitLoadToSessionType,omitempty"`
+	// MaterializeDatalessFiles lets sessions read files that iCloud has evicted, as logins through Apple's sshd can.
+	MaterializeDatalessFiles bool
 }
 
 type keepAlive struct {
@@ -110,7 +112,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	j := job{
 		Label: Label(s), ProgramArguments: jobArgv(f, s), RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
-		ThrottleInterval: 10, AbandonProcessGroup: true,
+		ThrottleInterval: 10, AbandonProcessGroup: true, MaterializeDatalessFiles: true,
 		ProcessType: "Interactive", // launchd throttles every other type, and sessions inherit the limits
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
 	}

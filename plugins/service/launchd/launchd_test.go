@@ -112,6 +112,9 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		if got["ProcessType"] != "Interactive" || got["AbandonProcessGroup"] != true || got["RunAtLoad"] != true || got["Label"] != r.Unit || got["ExitTimeOut"] != uint64(20) {
 			t.Errorf("%v", got)
 		}
+		if got["MaterializeDatalessFiles"] != true {
+			t.Errorf("sessions could not read files that iCloud has evicted: %v", got)
+		}
 		if k, ok := got["KeepAlive"].(map[string]any); !ok || k["SuccessfulExit"] != false {
 			t.Errorf("KeepAlive is %v; launchd must not restart the agent after exit code 0", got["KeepAlive"])
 		}

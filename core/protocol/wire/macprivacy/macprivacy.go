@@ -16,7 +16,8 @@ func NetworkHint(goos string, err error) string {
 	if goos != "darwin" || !strings.Contains(err.Error(), syscall.EHOSTUNREACH.Error()) {
 		return ""
 	}
-	return "macOS also reports this if the program may not use the local network; allow it in System Settings > Privacy & Security > Local Network"
+	return "macOS also reports this if the program may not use the local network; allow it in System Settings > Privacy & Security > Local Network, " +
+		"or for an agent, install it with --scope system, which is exempt"
 }
 
 // FileHint returns a hint for an error from using the file at path on the system goos, or "". The path may be

@@ -12,7 +12,7 @@ func TestNoRouteOnMacNamesLocalNetwork(t *testing.T) {
 	noRoute := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
 	fromPlugin := errors.New(noRoute.Error())
 	for _, err := range []error{noRoute, fromPlugin} {
-		if hint := NetworkHint("darwin", err); !strings.Contains(hint, "Local Network") {
+		if hint := NetworkHint("darwin", err); !strings.Contains(hint, "Local Network") || !strings.Contains(hint, "--scope system") {
 			t.Errorf("%T: got the hint %q", err, hint)
 		}
 	}
