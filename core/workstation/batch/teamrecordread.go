@@ -214,12 +214,17 @@ func (m *TeamRecords) signer(of *teamRecord) (name string, removed bool) {
 // Records returns the records of orders that Recall has seen.
 func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	for _, found := range m.ofAll(orders) {
-		r := wire.BatchRecord{Order: found.Order, Key: found.key, SignedAt: wire.Time{Time: found.At}, Argv: found.Work.Argv,
-			Options: optionWords(&found.Submission), Selector: selectorWords(found.Filter), Scripts: scriptsOf(found.Work)}
+		r := found.shown()
 		r.Signer, r.Removed = m.signer(found)
 		records = append(records, r)
 	}
 	return records
+}
+
+// shown returns what colleagues see of the record, except for its signer.
+func (m *teamRecord) shown() wire.BatchRecord {
+	return wire.BatchRecord{Order: m.Order, Key: m.key, SignedAt: wire.Time{Time: m.At}, Argv: m.Work.Argv,
+		Options: optionWords(&m.Submission), Selector: selectorWords(m.Filter), Scripts: scriptsOf(m.Work)}
 }
 
 // loadUploads reads the batches that have a record with an upload, and returns their IDs.

@@ -1,0 +1,71 @@
+package batch
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// TestEveryFieldOfWorkReachesTheRecord fails for a new field until optionWords or scriptsOf shows it to colleagues.
+func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
+	notChosen := map[string]string{
+		"InTurn":      "fleet sets it for every run",
+		"FilesSHA256": "it follows from the files",
+		"GuardFiles":  "it follows from the key",
+	}
+	recordOf := func(w orderspec.Work) wire.BatchRecord { return (&teamRecord{Submission: Submission{Work: w}}).shown() }
+	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Life: orderspec.UsualExpiry}
+	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
+		work := usual
+		setExample(t, reflect.ValueOf(&work).Elem().FieldByIndex(field.Index))
+		if isShown := !reflect.DeepEqual(recordOf(work), recordOf(usual)); isShown != (notChosen[field.Name] == "") {
+			t.Errorf("%s is in the record: %v; add it to optionWords, or to notChosen", field.Name, isShown)
+		}
+	}
+	usual.Phases = &wire.OrderPhases{}
+	for field := range reflect.TypeFor[wire.OrderPhases]().Fields() {
+		work := usual
+		work.Phases = &wire.OrderPhases{}
+		setExample(t, reflect.ValueOf(work.Phases).Elem().FieldByIndex(field.Index))
+		if reflect.DeepEqual(recordOf(work), recordOf(usual)) {
+			t.Errorf("Phases.%s is not in the record; add it to optionWords", field.Name)
+		}
+	}
+}
+
+// setExample gives v, and all that it contains, a value other than zero.
+func setExample(t *testing.T, v reflect.Value) {
+	switch v.Interface().(type) {
+	case time.Time:
+		v.Set(reflect.ValueOf(time.Unix(1e9, 0)))
+		return
+	case orderspec.FileName:
+		v.Set(reflect.ValueOf(orderspec.LastName("x")))
+		return
+	}
+	switch {
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	case v.Kind() == reflect.String:
+		v.SetString("x")
+	case v.CanInt():
+		v.SetInt(1)
+	case v.CanUint():
+		v.SetUint(1)
+	case v.Kind() == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		setExample(t, v.Elem())
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		setExample(t, v.Index(0))
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			setExample(t, v.Field(i))
+		}
+	default:
+		t.Fatalf("no example for %s", v.Type())
+	}
+}
