@@ -30,6 +30,7 @@ type buildOptions struct {
 	out           string
 	vendorPlugins []string
 	signKey       string
+	server        bool
 }
 
 func buildCommand(b installenv.Build) *command.Command {
@@ -39,7 +40,7 @@ func buildCommand(b installenv.Build) *command.Command {
 		Standalone: true,
 		Args:       "DIR",
 		Summary:    "pack the programs in DIR into a signed artifact",
-		Help:       "DIR contains agentd, agentd-shim and fleet-plugins, built for one platform.",
+		Help:       "DIR contains agentd, agentd-shim and fleet-plugins, built for one platform. A file THIRD_PARTY_NOTICES there is packed too.",
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},
@@ -49,6 +50,7 @@ func buildCommand(b installenv.Build) *command.Command {
 			command.String(&opts.version, "as", b.Version, "`VERSION` of the artifact"),
 			command.String(&opts.out, "out", "artifacts", "`DIR` to write to"),
 			command.Strings(&opts.vendorPlugins, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),
+			command.Bool(&opts.server, "server", "pack planed and depotd instead, for fleet setup"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required(),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
@@ -59,33 +61,69 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 	if !artifact.SupportedPlatform(opts.goos, opts.goarch) {
 		return artifact.Unsupported(opts.goos + "/" + opts.goarch)
 	}
+	if opts.server && len(opts.vendorPlugins) > 0 {
+		return fault.Usagef("cannot use --with with --server")
+	}
 	signer, err := artifact.LoadSignKey(opts.signKey)
 	if err != nil {
 		return err
 	}
-	// Work on a copy, because a build may still be writing to DIR.
-	tmp, err := os.MkdirTemp("", "fleet-artifact-")
+	build := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version, Out: opts.out}
+	if opts.server {
+		build.Kind = artifact.ForServer
+	}
+	if build.Files, err = opts.readFiles(build.Kind); err != nil {
+		return err
+	}
+	if !opts.server {
+		if build.Links, err = opts.addLock(ctx, b, c, build.Files); err != nil {
+			return err
+		}
+	}
+	id, err := build.Write(signer)
 	if err != nil {
 		return err
 	}
-	defer rmtree.Remove(tmp)
+	base := filepath.Join(opts.out, build.Kind.BaseName(opts.goos, opts.goarch))
+	if c.WantsJSON() {
+		return c.Print(builtDoc{schemaBuilt, id, base + ".json"})
+	}
+	c.Stdout.Printf("%s.json  %s\n", base, id)
+	return nil
+}
+
+// readFiles returns the programs, the vendors' plugins and the notices by name.
+func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, error) {
+	var paths []string
+	for _, name := range kind.Programs() {
+		paths = append(paths, filepath.Join(opts.dir, name))
+	}
+	notices := filepath.Join(opts.dir, artifact.Notices)
+	if _, err := os.Lstat(notices); err == nil {
+		paths = append(paths, notices)
+	}
 	files := map[string][]byte{}
-	take := func(path string) error {
+	for _, path := range append(paths, opts.vendorPlugins...) {
 		content, err := artifact.ReadFile(path, math.MaxInt32)
 		if err != nil {
-			return fmt.Errorf("cannot pack artifact: %w", err)
+			return nil, fmt.Errorf("cannot pack artifact: %w", err)
 		}
 		files[filepath.Base(path)] = content
-		return os.WriteFile(filepath.Join(tmp, filepath.Base(path)), content, 0o755)
 	}
-	for _, name := range []string{artifact.Agent, artifact.Shim, artifact.Plugins} {
-		if err := take(filepath.Join(opts.dir, name)); err != nil {
-			return err
-		}
+	return files, nil
+}
+
+// addLock adds the plugins' lock file to files, and returns the artifact's links.
+func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *factory.Call, files map[string][]byte) (map[string]string, error) {
+	// Work on a copy, because a build may still be writing to DIR.
+	tmp, err := os.MkdirTemp("", "fleet-artifact-")
+	if err != nil {
+		return nil, err
 	}
-	for _, path := range opts.vendorPlugins {
-		if err := take(path); err != nil {
-			return err
+	defer rmtree.Remove(tmp)
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(tmp, name), content, 0o755); err != nil {
+			return nil, err
 		}
 	}
 	ask := func(ctx context.Context, path string) (sdk.Description, string, error) {
@@ -97,22 +135,10 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 	}
 	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, ask)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if files[artifact.Lock], err = os.ReadFile(filepath.Join(tmp, artifact.Lock)); err != nil {
-		return err
-	}
-	id, err := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version,
-		Files: files, Links: links, Out: opts.out}.Write(signer)
-	if err != nil {
-		return err
-	}
-	base := filepath.Join(opts.out, artifact.BaseName(opts.goos, opts.goarch))
-	if c.WantsJSON() {
-		return c.Print(builtDoc{schemaBuilt, id, base + ".json"})
-	}
-	c.Stdout.Printf("%s.json  %s\n", base, id)
-	return nil
+	files[artifact.Lock], err = os.ReadFile(filepath.Join(tmp, artifact.Lock))
+	return links, err
 }
 
 const schemaBuilt = "fleet.artifact-built/v1"

@@ -27,7 +27,7 @@ func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	a, err := artifact.Open(c.Arg(0), signers)
+	a, err := artifact.KindOf(c.Arg(0)).Open(c.Arg(0), signers)
 	if err != nil {
 		return err
 	}

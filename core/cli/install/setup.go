@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/hostshell"
@@ -45,7 +46,7 @@ func setupCommand(b installenv.Build) *command.Command {
 		Args:    "HOST",
 		Summary: "set up your server over SSH, and log in",
 		Help: `HOST needs Linux with systemd, and you need sudo there. fleet shows its plan, and asks. It then
-runs planed setup, with the host's planed or that of this computer. It moves the root key and the
+runs planed setup, with the host's planed or the one that comes with fleet. It moves the root key and the
 recovery key to this computer, logs you in, and starts your team.
 
 Machines keep the plane's URL, so prefer a DNS name. Without a terminal, give --url or --yes.
@@ -157,7 +158,7 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 	if s.record.LoggedIn {
 		err = s.logInAgain(ctx)
 	} else {
-		err = s.create(ctx, account.Config.HostName)
+		err = s.create(ctx, e, account.Config.HostName)
 	}
 	if err != nil {
 		return err
@@ -182,12 +183,15 @@ func (s *setup) inspect(ctx context.Context) (err error) {
 }
 
 // create takes all steps up to the team.
-func (s *setup) create(ctx context.Context, hostName string) error {
-	programs, err := s.plan(ctx, hostName)
+func (s *setup) create(ctx context.Context, e *installenv.Env, hostName string) error {
+	programs, err := s.programsToUpload(e)
 	if err != nil {
 		return err
 	}
-	if programs != "" {
+	if err := s.plan(ctx, hostName, programs); err != nil {
+		return err
+	}
+	if programs != nil {
 		s.say("uploading planed and depotd")
 		if s.found.Planed, err = s.host.Upload(ctx, programs); err != nil {
 			return err
@@ -199,6 +203,18 @@ func (s *setup) create(ctx context.Context, hostName string) error {
 		}
 	}
 	return nil
+}
+
+// programsToUpload returns the verified artifact for the host's platform, or nil if the host has the programs.
+func (s *setup) programsToUpload(e *installenv.Env) (*artifact.Artifact, error) {
+	if s.found.Planed != "" {
+		return nil, nil
+	}
+	signers, err := e.Signers()
+	if err != nil {
+		return nil, err
+	}
+	return artifact.FindServer(e.ArtifactDirs(), s.host.Facts.GOOS, s.host.Facts.GOARCH, signers)
 }
 
 func (s *setup) startServices(ctx context.Context) (err error) {

@@ -15,39 +15,35 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func (s *setup) canAsk() bool { return s.call.Interactive() && !s.call.WantsJSON() }
 
-// plan chooses the URLs, and gets the person's consent. It returns the local directory with the programs to upload, or "".
-func (s *setup) plan(ctx context.Context, hostName string) (programs string, err error) {
-	if s.found.Planed == "" {
-		if programs, err = planehost.LocalPrograms(s.host.Facts); err != nil {
-			return "", err
-		}
-	}
+// plan chooses the URLs, and gets the user's consent. programs is nil if the host has its own.
+func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Artifact) error {
 	r := s.record
 	agreed := *r
 	if err := r.ChooseURLs(cmp.Or(s.url, s.found.URL), s.depotURL, hostName, s.found.Ports); err != nil {
-		return "", fault.Usagef("cannot make a URL from %q", hostName).WithHint("name one with --url")
+		return fault.Usagef("cannot make a URL from %q", hostName).WithHint("name one with --url")
 	}
 	if *r == agreed {
 		s.say("continuing the setup of %s", r.URL)
-		return programs, nil
+		return nil
 	}
 	if r.URL != agreed.URL {
 		if err := cmp.Or(s.checkFormerPlane(), s.checkPort()); err != nil {
-			return "", err
+			return err
 		}
 	}
 	s.showPlan(programs)
 	if !s.canAsk() && !s.agent.yes && s.url == "" {
-		return "", fault.New(fault.Refused, "not_confirmed", "nothing was changed, because fleet cannot ask whether %s is the right URL", r.URL).
+		return fault.New(fault.Refused, "not_confirmed", "nothing was changed, because fleet cannot ask whether %s is the right URL", r.URL).
 			WithHint("%s", s.againWith(r.URL))
 	}
-	return programs, s.call.Agree(ctx, s.agent.yes, "Set up the server (yes/no)? ")
+	return s.call.Agree(ctx, s.agent.yes, "Set up the server (yes/no)? ")
 }
 
 func (s *setup) againWith(url string) string {
@@ -90,10 +86,11 @@ func (s *setup) checkPort() error {
 	return nil
 }
 
-func (s *setup) showPlan(programs string) {
+func (s *setup) showPlan(programs *artifact.Artifact) {
 	s.say("As root on %s, fleet will:", s.agent.host)
-	if programs != "" {
-		s.say("  install planed and depotd from %s of this computer", programs)
+	if programs != nil {
+		m := programs.Manifest
+		s.say("  install planed and depotd %s for %s/%s", m.Version, m.OS, m.Arch)
 	}
 	reason := ""
 	if s.url == "" && s.found.Ports[planehost.HTTPSPort] && !s.found.HasPlane {

@@ -20,6 +20,7 @@ import (
 
 // Build packs programs into an artifact. The same input always gives the same bytes.
 type Build struct {
+	Kind     Kind
 	OS, Arch string
 	Version  string
 	Files    map[string][]byte // name → content
@@ -47,7 +48,7 @@ func (b Build) Pack() (*Artifact, error) {
 	m := &Manifest{Schema: wire.SchemaArtifact, Version: b.Version, OS: b.OS, Arch: b.Arch}
 	for name, content := range b.Files {
 		mode := uint32(0o755)
-		if name == Lock {
+		if name == Lock || name == Notices {
 			mode = 0o644
 		} else if b.OS == "darwin" {
 			if err := checkMachO(name, b.Arch, content); err != nil {
@@ -72,11 +73,11 @@ func (b Build) Pack() (*Artifact, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := ParseManifest(manifest); err != nil {
+	if _, err := b.Kind.parseManifest(manifest); err != nil {
 		return nil, fmt.Errorf("cannot build artifact: %w", err)
 	}
 	plugins := ParseContents(manifest, b.Files[Lock]).Plugins
-	return &Artifact{Manifest: m, Bytes: manifest, ID: ID(manifest), Plugins: plugins, archive: archive}, nil
+	return &Artifact{Manifest: m, Bytes: manifest, ID: ID(manifest), Plugins: plugins, kind: b.Kind, archive: archive}, nil
 }
 
 // SignedWith returns a copy of a packed artifact that has a signature.
@@ -94,7 +95,7 @@ func (a *Artifact) WriteFiles(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("cannot write artifact: %w", err)
 	}
-	base := filepath.Join(dir, BaseName(a.Manifest.OS, a.Manifest.Arch))
+	base := filepath.Join(dir, a.kind.BaseName(a.Manifest.OS, a.Manifest.Arch))
 	// The manifest is written last. Open compares the archive and the signature with the manifest, so it
 	// refuses the files that an interrupted Write leaves behind.
 	for _, f := range []struct {

@@ -132,7 +132,7 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, err := verified(path, manifest, signature, signers)
+	a, err := ForMachine.verified(path, manifest, signature, signers)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,7 @@
 // Package artifact builds, signs and verifies artifacts. An artifact contains everything that
-// fleet installs on a machine. An artifact has three files for each GOOS and GOARCH: an
-// archive, a manifest with the hash of every file in the archive, and a signature over the
-// manifest.
+// fleet installs on a machine, or on a server: see Kind. An artifact has three files for each
+// GOOS and GOARCH: an archive, a manifest with the hash of every file in the archive, and a
+// signature over the manifest.
 //
 // A machine runs only what was signed:
 //
@@ -66,11 +66,50 @@ const (
 	Probes  = "agentd-probes" // a link to Plugins
 	Plugins = "fleet-plugins" // the multi-call binary for all first-party plugins, which are symlinks to it
 	Lock    = "plugins.lock"
+	Notices = "THIRD_PARTY_NOTICES" // the licenses of the libraries in the programs; optional
+	// Planed and Depotd are the programs of a server artifact.
+	Planed = "planed"
+	Depotd = "depotd"
 	// ManifestFile and SignatureFile are stored in the version directory too. A program on the
 	// machine can therefore verify the files without the workstation.
 	ManifestFile  = "manifest.json"
 	SignatureFile = "manifest.json.sig"
 )
+
+// Kind says what an artifact installs. The required files of the kinds differ, so neither passes for the other.
+type Kind int
+
+// The kinds of artifact.
+const (
+	ForMachine Kind = iota // the agent
+	ForServer              // the plane and the depot
+)
+
+const serverPrefix = "fleet-server-"
+
+// KindOf returns the kind that the name of an artifact's file announces.
+func KindOf(file string) Kind {
+	if strings.HasPrefix(path.Base(file), serverPrefix) {
+		return ForServer
+	}
+	return ForMachine
+}
+
+// Programs returns the names of the programs that an artifact must contain.
+func (k Kind) Programs() []string {
+	if k == ForServer {
+		return []string{Depotd, Planed}
+	}
+	return []string{Agent, Shim, Plugins}
+}
+
+// BaseName returns the file name, without extension, shared by an artifact's archive, manifest and signature.
+func (k Kind) BaseName(goos, goarch string) string {
+	if k == ForServer {
+		return serverPrefix + goos + "-" + goarch
+	}
+	return "fleet-agent-" + goos + "-" + goarch
+}
 
 // Limits on the files that this package reads. The sizes are in bytes.
 const (
@@ -96,9 +135,11 @@ func SupportedPlatform(goos, goarch string) bool {
 // plainName matches a valid file name. It is compiled on first use to keep startup fast.
 var plainName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
 
-// ParseManifest decodes and checks a manifest. In a valid manifest, no file name contains a directory, every
+// ParseManifest decodes and checks the manifest of an agent's artifact. In a valid manifest, no file name contains a directory, every
 // link points to a file in the manifest, and the required programs exist.
-func ParseManifest(b []byte) (*Manifest, error) {
+func ParseManifest(b []byte) (*Manifest, error) { return ForMachine.parseManifest(b) }
+
+func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 	bad := func(format string, args ...any) (*Manifest, error) {
 		return nil, fmt.Errorf("malformed manifest: "+format, args...)
 	}
@@ -145,12 +186,12 @@ func ParseManifest(b []byte) (*Manifest, error) {
 			return bad("the target of the link %q is not a file in the manifest", f.Path)
 		}
 	}
-	for _, name := range []string{Agent, Shim, Plugins} {
+	for _, name := range k.Programs() {
 		if !seen[name] {
 			return bad("the file %s is missing", name)
 		}
 	}
-	if _, there := seen[Probes]; !there {
+	if _, there := seen[Probes]; !there && k == ForMachine {
 		return bad("the link %s is missing", Probes)
 	}
 	return &m, nil
@@ -176,8 +217,8 @@ func ID(manifest []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// BaseName returns the file name, without extension, shared by an artifact's archive, manifest and signature.
-func BaseName(goos, goarch string) string { return "fleet-agent-" + goos + "-" + goarch }
+// BaseName is Kind.BaseName for the agent's artifact.
+func BaseName(goos, goarch string) string { return ForMachine.BaseName(goos, goarch) }
 
 // Sums returns the manifest's file hashes in the format that `sha256sum -c` reads.
 func (m *Manifest) Sums() string {

@@ -30,6 +30,7 @@ type Artifact struct {
 	// Plugins has the plugins of vendors, sorted by name.
 	Plugins []wire.MachinePlugin
 
+	kind    Kind
 	archive []byte        // the verified archive, if it is in memory
 	ownKey  ssh.PublicKey // the key, if this process has signed the artifact
 }
@@ -51,10 +52,31 @@ func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error
 		WithHint("build the artifacts with make artifacts, or set FLEET_ARTIFACT_DIR to their directory")
 }
 
+// FindServer is like Find, for the programs of a server.
+func FindServer(dirs []string, goos, goarch string, signers Signers) (*Artifact, error) {
+	for _, dir := range dirs {
+		a, err := ForServer.Open(filepath.Join(dir, ForServer.BaseName(goos, goarch)+".json"), signers)
+		if !errors.Is(err, fs.ErrNotExist) {
+			return a, err
+		}
+	}
+	hint := "install the package fleet-plane on the host"
+	if goos == "linux" && SupportedPlatform(goos, goarch) {
+		hint = "in fleet's source tree, run make server-" + goos + "-" + goarch + "; or " + hint
+	}
+	return nil, fault.New(fault.NotFound, "not_installed", "the host has no planed or depotd, and there is no server artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
+		WithHint("%s", hint)
+}
+
+// Open is Kind.Open for the agent's artifact.
+func Open(manifest string, signers Signers) (*Artifact, error) {
+	return ForMachine.Open(manifest, signers)
+}
+
 // Open reads a manifest, and verifies its signature and the hash of the archive in the
 // same directory.
-func Open(manifest string, signers Signers) (*Artifact, error) {
-	a, err := openSigned(manifest, signers)
+func (k Kind) Open(manifest string, signers Signers) (*Artifact, error) {
+	a, err := k.openSigned(manifest, signers)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +96,7 @@ func Open(manifest string, signers Signers) (*Artifact, error) {
 // OpenManifest is like Open, for an artifact that is already unpacked. The result has no archive.
 // The caller must compare the unpacked files with the manifest.
 func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
-	a, err := openSigned(manifest, signers)
+	a, err := ForMachine.openSigned(manifest, signers)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +104,7 @@ func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
 	return a, nil
 }
 
-func openSigned(manifest string, signers Signers) (*Artifact, error) {
+func (k Kind) openSigned(manifest string, signers Signers) (*Artifact, error) {
 	b, err := ReadFile(manifest, maxManifest)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
@@ -94,21 +116,21 @@ func openSigned(manifest string, signers Signers) (*Artifact, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
 	}
-	return verified(manifest, b, sig, signers)
+	return k.verified(manifest, b, sig, signers)
 }
 
 // verified checks the signature of a manifest, and then parses the manifest. `path` is used only in error
 // messages.
-func verified(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
+func (k Kind) verified(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
 	by, err := signers.Verify(manifest, signature)
 	if err != nil {
 		return nil, refusal(path, "%w", err)
 	}
-	m, err := ParseManifest(manifest)
+	m, err := k.parseManifest(manifest)
 	if err != nil {
 		return nil, refusal(path, "%w", err)
 	}
-	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by}, nil
+	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by, kind: k}, nil
 }
 
 // checkArchive verifies that an archive has the hash given in the manifest. `path` is used only in error messages.

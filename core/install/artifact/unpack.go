@@ -18,7 +18,7 @@ func (a *Artifact) Unpack() (Build, error) {
 
 func (a *Artifact) unpack(wanted func(name string) bool) (Build, error) {
 	m := a.Manifest
-	b := Build{OS: m.OS, Arch: m.Arch, Version: m.Version, Files: map[string][]byte{}, Links: map[string]string{}}
+	b := Build{Kind: a.kind, OS: m.OS, Arch: m.Arch, Version: m.Version, Files: map[string][]byte{}, Links: map[string]string{}}
 	archive, err := a.ReadArchive()
 	if err != nil {
 		return b, err

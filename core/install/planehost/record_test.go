@@ -2,11 +2,7 @@ package planehost
 
 import (
 	"os"
-	"strings"
 	"testing"
-
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/system/hostshell"
 )
 
 func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
@@ -63,13 +59,6 @@ func TestStoredKeyIsNeverReplaced(t *testing.T) {
 		if stored, _ := os.ReadFile(dir + "/" + rootKey); string(stored) != "first" || (err == nil) != (key == "first") {
 			t.Errorf("%s: has %q, %v", key, stored, err)
 		}
-	}
-}
-
-func TestOtherPlatformNeedsThePackage(t *testing.T) {
-	_, err := LocalPrograms(&hostshell.Facts{GOOS: "linux", GOARCH: "s390x"})
-	if err == nil || !strings.Contains(fault.Of(err).Hint, "fleet-plane for linux/s390x") {
-		t.Error(err)
 	}
 }
 
