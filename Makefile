@@ -11,6 +11,10 @@ PREFIX    ?= /usr/local
 CROSS     := .cache/cross
 PLATFORMS := linux-amd64 linux-arm64 linux-arm darwin-amd64 darwin-arm64
 CLI_PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
+# fleet setup brings planed and depotd to these.
+SERVER_PLATFORMS := $(filter linux-amd64 linux-arm64,$(PLATFORMS))
+NATIVE    := $(shell $(GO) env GOHOSTOS)-$(shell $(GO) env GOHOSTARCH)
+NOTICES   := $(BIN)/THIRD_PARTY_NOTICES
 SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
 ifneq ($(filter -----BEGIN% LS0tLS1CRUdJT% b3BlbnNzaC1rZXk%,$(SIGN_KEY)),)
 $(error FLEET_SIGN_KEY needs the path of a file, but has its content)
@@ -20,7 +24,7 @@ export CGO_ENABLED = 0
 # The first Raspberry Pi and the Pi Zero have an ARMv6.
 export GOARM = 6
 # The system that the current recipe builds for.
-TARGET_OS = $(if $(filter artifact-% cli-%,$@),$(word 2,$(subst -, ,$@)),$(shell $(GO) env GOOS))
+TARGET_OS = $(if $(filter artifact-% server-% cli-%,$@),$(word 2,$(subst -, ,$@)),$(shell $(GO) env GOOS))
 # macOS grants access to the local network by a program's UUID, which the linker
 # derives from Go's build ID. With -trimpath, that ID is reproducible.
 LDFLAGS   = -s -w $(if $(filter darwin,$(TARGET_OS)),,-buildid=) -X main.version=$(VERSION)
@@ -41,13 +45,15 @@ SMALL     = $(NO_INLINE:%=-gcflags '%=-l -dwarf=false') -ldflags '$(LDFLAGS) -fu
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-all test-releases test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-all test-releases test-quick test-portable test-32bit e2e lint vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
 
 build: $(SIGN_KEY) ## build the programs for this machine into bin/
 	@mkdir -p $(BIN) .cache/new
+	GO='$(GO)' contrib/pack/notices.sh >.cache/new/notices
+	@mv -f .cache/new/notices $(NOTICES)
 	$(BUILD) -o .cache/new/ ./cmd/fleet ./cmd/planed ./cmd/depotd ./cmd/fleet-plugins
 	$(BUILD) $(SIGNER) -o .cache/new/ ./cmd/fleet-host
 	@mv -f .cache/new/fleet-* .cache/new/planed .cache/new/depotd $(BIN)/
@@ -64,19 +70,31 @@ planed-pkcs11: ## build a planed that opens keys in PKCS #11 tokens; needs a C c
 	@mkdir -p -m 700 .keys
 	ssh-keygen -q -t ed25519 -N '' -C fleet-artifacts -f $@
 
-artifacts: build $(PLATFORMS:%=artifact-%) ## build and sign what is installed on machines
+artifacts: build $(PLATFORMS:%=artifact-%) $(SERVER_PLATFORMS:%=server-%) ## build and sign what is installed on machines and servers
 
 FOR_MACHINE = GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(call BUILD,$(COMMA)onmachine$(1)) -o $(CROSS)/$*/
+
+PACK = $(BIN)/fleet-host artifact build --os $(word 1,$(subst -, ,$*)) --arch $(word 2,$(subst -, ,$*)) --as $(VERSION) --sign-key $(SIGN_KEY) --out $(BIN)/artifacts
+
+# This costs no compilation, and lets fleet setup work after the quickest build.
+artifact-$(NATIVE): $(addprefix server-,$(filter $(NATIVE),$(SERVER_PLATFORMS)))
 
 artifact-%: build
 	@mkdir -p $(CROSS)/$*
 	$(FOR_MACHINE) ./cmd/agentd-shim ./cmd/fleet-plugins
 	$(call FOR_MACHINE,$(COMMA)$(NO_HTTP2)) $(SMALL) ./cmd/agentd
-	$(BIN)/fleet-host artifact build $(CROSS)/$* --os $(word 1,$(subst -, ,$*)) --arch $(word 2,$(subst -, ,$*)) \
-		--as $(VERSION) --sign-key $(SIGN_KEY) --out $(BIN)/artifacts
+	@cp $(NOTICES) $(CROSS)/$*/
+	$(PACK) $(CROSS)/$*
+
+# bin/ already has the programs for this machine.
+SERVER_DIR = $(if $(filter $(NATIVE),$*),$(BIN),$(CROSS)/server-$*)
+
+server-%: build
+	$(if $(filter $(NATIVE),$*),,GOOS=linux GOARCH=$(word 2,$(subst -, ,$*)) $(BUILD) -o $(SERVER_DIR)/ ./cmd/planed ./cmd/depotd && cp $(NOTICES) $(SERVER_DIR)/)
+	$(PACK) $(SERVER_DIR) --server
 
 FOR_PERSON = GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(BUILD) -o $(CROSS)/cli-$*/
-OTHER_CLIS = $(filter-out $(shell $(GO) env GOHOSTOS)-$(shell $(GO) env GOHOSTARCH),$(CLI_PLATFORMS))
+OTHER_CLIS = $(filter-out $(NATIVE),$(CLI_PLATFORMS))
 
 cli-%: build
 	@mkdir -p $(CROSS)/cli-$*
@@ -87,6 +105,13 @@ cli-%: build
 packages: artifacts $(OTHER_CLIS:%=cli-%) ## build deb, rpm, tar.gz and a Homebrew formula into dist/
 	GO='$(GO)' PLATFORMS='$(PLATFORMS)' SIGN_KEY='$(SIGN_KEY)' contrib/pack/packages.sh '$(BIN)' '$(DIST)' $(OTHER_CLIS:%=$(CROSS)/cli-%)
 
+release: ## make packages, signed with the private key in the variable FLEET_RELEASE_KEY; for CI
+	@test -n "$$FLEET_RELEASE_KEY" || { echo "FLEET_RELEASE_KEY is empty; set it to the private key that signs your releases" >&2; exit 1; }
+	@set -e; dir=$$(mktemp -d); trap 'rm -r "$$dir"' EXIT; \
+		(umask 077; printf '%s\n' "$$FLEET_RELEASE_KEY" >"$$dir/key"); unset FLEET_RELEASE_KEY; \
+		ssh-keygen -y -P '' -f "$$dir/key" >"$$dir/key.pub"; \
+		FLEET_SIGN_KEY=$$dir/key $(MAKE) --no-print-directory packages
+
 # Under sudo, nothing is built: root often has no Go, and would own the files in bin/.
 install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX (/usr/local)
 	PLATFORMS='$(PLATFORMS)' PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" contrib/pack/prefix.sh '$(BIN)'
@@ -94,22 +119,25 @@ install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX 
 uninstall: ## remove what make install has put below PREFIX
 	contrib/pack/uninstall.sh "$(DESTDIR)$(PREFIX)"
 
-demo: ## run the main job on two hosts of its own
+demo: ## show the main job: as root on Linux on two hosts of its own, otherwise on this account
 	@contrib/setup.sh demo
-	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
+	@$(MAKE) --no-print-directory artifact-$(NATIVE)
+	$(BUILD) -o .cache/demo/ ./contrib/demo/terminal ./contrib/test/lab/cmd/loopback $(if $(filter linux-%,$(NATIVE)),./contrib/test/lab/cmd/lab)
 	contrib/demo/demo.sh
 
-test: ## run the unit tests, the scripts, the guides and some tests on hosts
+test: ## run the unit tests, the scripts and one end-to-end test; needs no root
 	contrib/test/run.sh first
 
-test-all: test ## make test, and then the slow tests that it has left
+test-all: ## install the test tools, and run make test and all the tests that it leaves
+	contrib/setup.sh test
+	contrib/test/run.sh first -count=1
 	contrib/test/run.sh rest
 
 test-releases: ## make test-all, with every release, every platform and the linters of packages
 	FLEET_RELEASES=all $(MAKE) --no-print-directory test-all
 
-test-quick: ## run the unit tests and the scripts that need no hosts and no root
-	contrib/test/run.sh quick
+test-quick: ## make test without the long tests and the end-to-end test
+	contrib/test/run.sh first -short
 
 test-32bit: ## run the agent's unit tests as 32-bit programs; needs linux/amd64
 	GOARCH=386 $(GO) test -tags $(TAGS) -trimpath -vet=off -short $$($(GO) list ./agentd/... | grep -v /e2e)
@@ -117,11 +145,14 @@ test-32bit: ## run the agent's unit tests as 32-bit programs; needs linux/amd64
 test-portable: ## run the code for systems other than Linux under the existing tests
 	contrib/test/portable.sh
 
-e2e: artifact-linux-$(shell $(GO) env GOARCH) ## the end-to-end tests alone
+e2e: artifact-$(NATIVE) ## the end-to-end tests alone
 	$(GO) test -count=1 -timeout 60m ./contrib/test/e2e/...
 
 lint: ## formatting, vet, staticcheck, generated code, scripts
 	contrib/test/lint.sh
+
+vulncheck: ## look up known vulnerabilities in the code that the programs call; needs the network
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -tags $(TAGS) ./cmd/...
 
 bench: build ## the figures: sizes, start-up, memory, checks, installs
 	contrib/bench/run.sh

@@ -34,6 +34,11 @@ fleet)
   for platform in $PLATFORMS; do
     artifact=$bin/artifacts/fleet-agent-$platform
     put 644 lib/fleet/artifacts "$artifact.tar.gz" "$artifact.json" "$artifact.json.sig"
+    case $platform in linux-amd64 | linux-arm64)
+      artifact=$bin/artifacts/fleet-server-$platform
+      put 644 lib/fleet/artifacts "$artifact.tar.gz" "$artifact.json" "$artifact.json.sig"
+      ;;
+    esac
   done
   # Through the link, fleet finds its own helpers, even if somebody has copied older ones to bin/.
   mkdir -p "$dir/bin"
@@ -62,6 +67,6 @@ mkdir -p "$share/bash-completion/completions" "$share/zsh/site-functions" "$shar
 "$bin/$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
 "$bin/$program" __manual "$share/man"
 find "$share/man" -name '*.[1-8]' -exec gzip -9n {} +
-put 644 "share/doc/$package" "$source/README.md" "$source/LICENSE"
+put 644 "share/doc/$package" "$source/README.md" "$source/LICENSE" "$bin/THIRD_PARTY_NOTICES"
 cp -R "$source/docs" "$share/doc/$package/"
 chmod -R u=rwX,go=rX "$share/doc/$package"

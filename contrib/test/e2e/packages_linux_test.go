@@ -60,7 +60,7 @@ func (s *station) local(name string, args ...string) {
 // `make test-releases`, the artifacts of all platforms are used. Otherwise, only the one for this platform is used.
 func (s *station) make(args ...string) (artifacts int) {
 	s.t.Helper()
-	built, _ := filepath.Glob(bin + "/artifacts/*.json")
+	built, _ := filepath.Glob(bin + "/artifacts/fleet-agent-*.json")
 	if artifacts = len(built); artifacts < 4 {
 		args, artifacts = append(args, "PLATFORMS=linux-"+runtime.GOARCH), 1
 	}
@@ -167,6 +167,7 @@ for program in bin/fleet lib/fleet/fleet-host lib/fleet/fleet-service-launchd; d
 	test "$(od -An -tx1 -N8 mac/$program | tr -d ' ')" = cffaedfe0c000001 # Mach-O for arm64
 done
 grep "$(sha256sum <mac/lib/fleet/fleet-plugins | cut -c-64)" mac/lib/fleet/plugins.lock
+ls mac/lib/fleet/artifacts/fleet-server-linux-*.json.sig
 rm -r mac`)
 }
 
@@ -221,9 +222,11 @@ ssh-keygen -Y check-novalidate -n fleet-packages -s SHA256SUMS.sig <SHA256SUMS
 mkdir /opt/fleet
 for archive in *-linux-*.tar.gz; do tar -xf $archive -C /opt/fleet --strip-components 1; done
 /opt/fleet/bin/planed version
-set -- /opt/fleet/lib/fleet/artifacts/*.json
+set -- /opt/fleet/lib/fleet/artifacts/fleet-agent-*.json
 test $# = %d
-for manifest; do /opt/fleet/bin/fleet artifact verify $manifest; done
+tar -xOf "${1%%.json}.tar.gz" THIRD_PARTY_NOTICES | grep -c 'Mozilla Public License'
+cmp /opt/fleet/share/doc/fleet/THIRD_PARTY_NOTICES /opt/fleet/share/doc/fleet-plane/THIRD_PARTY_NOTICES
+for manifest in "$@" /opt/fleet/lib/fleet/artifacts/fleet-server-*.json; do /opt/fleet/bin/fleet artifact verify $manifest; done
 
 # A copy of fleet finds the other programs in PREFIX/lib/fleet and in /usr/libexec/fleet.
 cp --remove-destination /opt/fleet/lib/fleet/fleet /opt/fleet/bin/

@@ -29,7 +29,7 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", NoLinger: true}, {Name: "eve", NoLinger: true}},
 		SSHDConfig: "UsePAM no\n", Also: []lab.Server{{Port: portNoSFTP, NoSFTP: true, SSHDConfig: "UsePAM no\n"}}})
-	archive, err := filepath.Glob(filepath.Join(bin, "artifacts", "*linux-amd64*.tar.gz"))
+	archive, err := filepath.Glob(filepath.Join(bin, "artifacts", "fleet-agent-linux-amd64.tar.gz"))
 	if err != nil || len(archive) != 1 {
 		t.Fatal(archive, err)
 	}
