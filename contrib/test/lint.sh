@@ -16,3 +16,9 @@ go tool -modfile=.ci/tools.mod staticcheck ./...
 plugins/proto/generate.sh --check
 # shellcheck disable=SC2046 # one word per file
 shellcheck $(git ls-files '*.sh') .ci/run
+PATH=$PATH:$PWD/.cache/actionlint/bin
+if command -v actionlint >/dev/null; then
+  actionlint
+else
+  echo "skipped: the workflows in .github, because actionlint is missing (run: contrib/setup.sh check)"
+fi

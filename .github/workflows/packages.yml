@@ -1,0 +1,32 @@
+name: packages
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  packages:
+    strategy:
+      matrix:
+        os: [ubuntu-24.04, ubuntu-24.04-arm] # deb and rpm files are for the system that builds them
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    environment: release
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the version number counts the commits
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false # a signed build trusts no cache
+      - run: make release
+        env:
+          FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
+          DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-${{ runner.arch }}
+          path: dist/
+          if-no-files-found: error

@@ -1,0 +1,22 @@
+name: vulncheck
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 4 * * 1"
+permissions:
+  contents: read
+jobs:
+  vulncheck:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the version number counts the commits
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable # the standard library is checked too
+      - run: make vulncheck
