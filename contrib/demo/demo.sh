@@ -1,18 +1,30 @@
 #!/bin/bash
-# Shows the main job: a plane, a machine with SSH and one without, a rollout that undoes itself
-# at its canary, a shell through NAT, an update and a power cut. It prints each command before
-# it runs it. All files are in one temporary directory, and the hosts are in a lab. Both are
-# removed at the end, also after an error.
+# Shows the main job, and fails if any step does. It prints each command before it runs it, and removes all that it has
+# created, even after an error. Run it with make demo. It must work with the bash 3.2 and the BSD tools of macOS.
+#
+# As root on Linux, it uses two hosts of the lab: a rollout that undoes itself at its canary, a shell through NAT, an update
+# and a power cut. Anywhere else, it installs the agent in this account, through an sshd of its own on loopback: the
+# rollout, a terminal session, a sparse file, a job that survives a restart and an update, and a rollback.
+#
+#   SCOPE=system   installs a system service on loopback; this needs sudo without a password
+#   FLEET_BIN      the directory of the programs (default bin/)
+#   DEMO_TOOLS     the directory of the demo's own programs (default .cache/demo/)
+#   DEMO_PORT      the first port to try for the plane (default 8443)
+#   DEMO_HOME      a directory that replaces the account's home; the demo then uses neither the lab nor a service manager
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-bin=$PWD/bin
-arch=$(go env GOARCH)
-dir=$(mktemp -d /tmp/fleet-demo-XXXXXX)
+bin=${FLEET_BIN:-$PWD/bin} tools=${DEMO_TOOLS:-$PWD/.cache/demo} scope=${SCOPE:-user}
+os=$(uname -s | tr '[:upper:]' '[:lower:]')
+case $(uname -m) in
+x86_64) arch=amd64 ;;
+arm64 | aarch64) arch=arm64 ;;
+*) arch=arm ;;
+esac
+dir=$(mktemp -d /tmp/fleet-demo-XXXXXX) # a short path, because it holds sockets
 trap 'rm -rf "$dir"' EXIT
-go build -o "$dir/" ./contrib/test/lab/cmd/lab ./contrib/test/lab/cmd/loopback
-own_home=$HOME
+agent_dir=${DEMO_HOME:-$HOME}/.local/share/fleet-agent
 export HOME=$dir/home XDG_STATE_HOME=$dir/state XDG_CONFIG_HOME=$dir/config XDG_DATA_HOME=$dir/data PATH=$bin:$PATH
-unset XDG_RUNTIME_DIR SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE
+unset XDG_RUNTIME_DIR SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE FLEET_ARTIFACT_DIR FLEET_NO_MUX FLEET_NO_INPUT
 mkdir -m 700 "$HOME" "$XDG_STATE_HOME"
 plane_pid='' depot_pid='' lab_up='' loop_pid='' installed=''
 
@@ -33,14 +45,27 @@ end() { # PID
   kill "$1" 2>/dev/null || return 0
   wait "$1" 2>/dev/null || true
 }
+describe_failure() {
+  say "The demo failed. Include this in a bug report; it names your account and computer"
+  uname -srm
+  if [ "$os" = darwin ]; then
+    sw_vers
+    for job in "gui/$UID/example.fleet.fleet-agent" "user/$UID/example.fleet.fleet-agent" "system/example.fleet.fleet-agent.$user"; do
+      launchctl print "$job" 2>/dev/null | grep -E 'state =|pid =|runs =|last exit'
+    done
+  fi
+  fleet show box
+  find "$installed" -path '*/log/*.log' -exec tail -n 20 {} +
+}
 cleanup() {
   status=$?
   trap - EXIT
+  if [ $status != 0 ] && [ -n "$installed" ]; then describe_failure >&2 || true; fi
   if [ -n "$installed" ]; then "$bin/fleet" uninstall box --yes --accept-lost-work >/dev/null 2>&1 || echo "demo: an agent may be left in $installed" >&2; fi
   "$bin/fleet" mux stop >/dev/null 2>&1 || true
   end "$plane_pid"
   end "$depot_pid"
-  if [ -n "$lab_up" ]; then "$dir/lab" down "$lab_up" >/dev/null || true; fi
+  if [ -n "$lab_up" ]; then "$tools/lab" down "$lab_up" >/dev/null || true; fi
   exec 9>&- # ends the loopback server
   end "$loop_pid"
   rm -rf "$dir"
@@ -50,17 +75,20 @@ trap cleanup EXIT
 trap 'exit 130' INT TERM
 
 wait_for() { # WHAT COMMAND…
-  local what=$1 deadline=$((SECONDS + 30))
+  local what=$1 deadline=$((SECONDS + 120))
   shift
   until "$@" >/dev/null 2>&1; do
-    if [ $SECONDS -ge $deadline ]; then echo "demo: $what did not happen in 30 s" >&2; exit 1; fi
-    read -r -t 0.1 <> <(:) || true
+    if [ $SECONDS -ge $deadline ]; then echo "demo: $what did not happen in 120 s" >&2; exit 1; fi
+    sleep 0.1
   done
 }
 
-if why=$("$dir/lab" check 2>&1); then
+why='it needs Linux'
+install_flags=(--scope "$scope")
+if [ -n "${DEMO_HOME:-}" ]; then why='DEMO_HOME is set' install_flags+=(--service-manager plain); fi
+if [ "$os" = linux ] && [ -z "${DEMO_HOME:-}" ] && why=$("$tools/lab" check 2>&1); then
   say "Two machines behind NAT, each with its own systemd (a few seconds)"
-  "$dir/lab" up -n 2 --detach --account dana >"$dir/lab.json"
+  "$tools/lab" up -n 2 --detach --account dana >"$dir/lab.json"
   lab_up=$(sed -n 's/^  "id": \(.*\),/\1/p' "$dir/lab.json")
   listen=$(sed -n 's/^  "plane": "\(.*\)",/\1/p' "$dir/lab.json")
   key=$(sed -n 's/^  "key": "\(.*\)",/\1/p' "$dir/lab.json")
@@ -71,8 +99,12 @@ if why=$("$dir/lab" check 2>&1); then
 else
   echo "The lab cannot run: $why"
   say "An unprivileged sshd on loopback, as this account"
+  if [ "$scope" = system ]; then agent_dir=/var/lib/fleet-agent/$(id -un); fi
+  for current in "$agent_dir"/current "$agent_dir"/*/current; do
+    if [ -e "$current" ]; then echo "demo: this account already has an agent in $agent_dir; use another account" >&2; exit 1; fi
+  done
   mkfifo "$dir/keep"
-  "$dir/loopback" <"$dir/keep" >"$dir/loop" &
+  "$tools/loopback" ${DEMO_HOME:+"$DEMO_HOME"} <"$dir/keep" >"$dir/loop" &
   loop_pid=$!
   exec 9>"$dir/keep"
   wait_for "the start of sshd" test -s "$dir/loop"
@@ -80,7 +112,7 @@ else
   listen=127.0.0.1 host=$user@127.0.0.1:$port
 fi
 fp=$(ssh-keygen -lf <(printf '%s\n' "$hostkey") | cut -d' ' -f2)
-listen_port=8443
+listen_port=${DEMO_PORT:-8443}
 while (: <>"/dev/tcp/$listen/$listen_port") 2>/dev/null; do listen_port=$((listen_port + 1)); done
 url=https://$listen:$listen_port
 
@@ -102,29 +134,30 @@ run fleet test "$host" -i "$key"
 say "Install the agent over SSH. The host key is confirmed by its fingerprint"
 # On loopback, the agent is installed in this account's own home directory. The function
 # cleanup uninstalls it.
-if [ -z "$lab_up" ]; then installed=$own_home/.local/share/fleet-agent; fi
-run fleet install "$host" -i "$key" --name box --label env=demo --fingerprint "$fp"
+if [ -z "$lab_up" ]; then installed=$agent_dir; fi
+run fleet install "$host" -i "$key" --name box --label env=demo --fingerprint "$fp" --yes "${install_flags[@]}"
 
 say "The machine reports to the plane with short outbound requests"
-run fleet wait box --for present --timeout 30s
+run fleet wait box --for present --timeout 2m
 run fleet ls
 
-say "Run commands: over SSH to the agent's UNIX socket, never through the plane"
+say "Run commands: over one shared SSH connection to the agent's UNIX socket, never through the plane"
+run fleet mux start
 # shellcheck disable=SC2016 # the machine's shell expands it
 run fleet exec box -- sh -c 'echo "hello from $(uname -n)"; id -un'
 run fleet logs box -n 3
 
 say "Stop the agent. It stays stopped until an explicit start"
 run fleet stop box
-run fleet wait box --for stopped --timeout 30s
+run fleet wait box --for stopped --timeout 2m
 run fleet ls
 run fleet start box
-run fleet wait box --for present --timeout 30s
+run fleet wait box --for present --timeout 2m
 
 join_without_ssh() {
   say "The second machine has no sshd. Its output and files travel through a depot, encrypted"
-  "$dir/lab" exec --account root "$kiosk" -- systemctl disable --now --quiet ssh
-  "$dir/lab" exec --account root "$kiosk" -- hostname kiosk
+  "$tools/lab" exec --account root "$kiosk" -- systemctl disable --now --quiet ssh
+  "$tools/lab" exec --account root "$kiosk" -- hostname kiosk
   printf '$ fleet depot serve --data %s --listen %s --url %s --signers %s &\n' "$dir/depot" "$listen:8444" "https://$listen:8444" "$key.pub"
   fleet depot serve --data "$dir/depot" --listen "$listen:8444" --url "https://$listen:8444" --signers "$key.pub" >"$dir/depot.out" 2>"$dir/depot.log" &
   depot_pid=$!
@@ -134,10 +167,61 @@ join_without_ssh() {
   say "Admit it in advance. It joins with two files, as it would at its first boot"
   run fleet artifact bundle --arch "$arch" --out "$dir/fleet-join.sh"
   run fleet admit kiosk --label env=demo --out "$dir"
-  tar -C "$dir" -c fleet-join.sh kiosk.admission | "$dir/lab" exec "$kiosk" -- sh -c 'cd && tar -x'
+  tar -C "$dir" -c fleet-join.sh kiosk.admission | "$tools/lab" exec "$kiosk" -- sh -c 'cd && tar -x'
   printf 'kiosk$ sh fleet-join.sh --admission kiosk.admission\n'
-  "$dir/lab" exec "$kiosk" -- sh -c 'cd && sh fleet-join.sh --admission kiosk.admission' </dev/null
-  run fleet wait kiosk --for ready --timeout 30s
+  "$tools/lab" exec "$kiosk" -- sh -c 'cd && sh fleet-join.sh --admission kiosk.admission' </dev/null
+  run fleet wait kiosk --for ready --timeout 2m
+}
+
+on_terminal() { "$tools/terminal" "$@" | tee "$dir/terminal"; }
+
+leave_and_return() {
+  say "Start a program on a terminal, leave it with Ctrl-\\ in the middle of a question, and return to answer"
+  # shellcheck disable=SC2016 # the machine's shell expands it
+  local question='printf "Continue? "; read -r answer; echo "you said $answer"'
+  printf "$ fleet exec box -t --name work -- sh -c '%s'\n" "$question"
+  : >"$dir/terminal"
+  {
+    wait_for "the question" grep -q 'Continue? ' "$dir/terminal"
+    printf '\034'
+  } | on_terminal fleet exec box -t --name work -- sh -c "$question" || grep -q 'to return' "$dir/terminal"
+  printf '$ fleet attach box work\n'
+  : >"$dir/terminal"
+  {
+    wait_for "the question" grep -q 'Continue? ' "$dir/terminal"
+    echo yes
+  } | on_terminal fleet attach box work
+  grep -q 'you said yes' "$dir/terminal"
+}
+
+copy_sparse_file() {
+  say "Copy a sparse file there and back, right after writing it"
+  echo middle | dd of=disk.img bs=1048576 seek=32 2>/dev/null
+  echo end | dd of=disk.img bs=1048576 seek=64 2>/dev/null
+  run fleet cp disk.img "box:$dir/there.img"
+  run fleet cp "box:$dir/there.img" back.img
+  run cmp disk.img back.img
+  run du -k disk.img back.img
+}
+
+update_beside_job() {
+  say "A job survives a restart of the agent"
+  run fleet exec box --detach --name job -- sh -c "until [ -e $dir/finish ] || [ ! -d $dir ]; do sleep 1; done; echo survived >$dir/job"
+  if [ -x /usr/bin/caffeinate ]; then wait_for "the job's caffeinate" pgrep -f 'caffeinate -i -w'; fi
+  run fleet restart box
+
+  say "It also survives an update, which waits for it. The new version is the same program under another number"
+  build_next_version
+  { sleep 2; touch finish; } &
+  FLEET_ARTIFACT_DIR=$dir/release run fleet update box --wait --yes
+  run grep survived job
+  run fleet ls -o name,version
+  fleet ls -o version | grep 99.0.0 >/dev/null
+
+  say "Return to the previous version"
+  run fleet rollback box
+  wait_for "the rollback" sh -c 'fleet ls -o version | grep -v -e VERSION -e 99.0.0'
+  run fleet ls -o name,version
 }
 
 shell_through_nat() {
@@ -153,11 +237,11 @@ shell_through_nat() {
     wait_for "the question" grep -q '? $' "$dir/terminal"
     printf '\034'
     wait_for "the detach" grep -q 'to return' "$dir/terminal"
-  } | script --quiet --flush --return --command 'fleet shell kiosk --name work' "$dir/terminal"
+  } | on_terminal fleet shell kiosk --name work
 
   say "Ctrl-\\ has left the shell in the middle of a question. Find the session, return, and answer"
   printf '$ fleet sessions kiosk --running\n'
-  script --quiet --return --command 'fleet sessions kiosk --running' /dev/null </dev/null
+  on_terminal fleet sessions kiosk --running </dev/null
   printf '$ fleet attach kiosk work\n'
   : >"$dir/terminal"
   {
@@ -165,16 +249,20 @@ shell_through_nat() {
     echo n
     wait_for "the next prompt" grep -q '\$ $' "$dir/terminal"
     echo 'exit 0'
-  } | script --quiet --flush --return --command 'fleet attach kiosk work' "$dir/terminal"
+  } | on_terminal fleet attach kiosk work
+}
+
+build_next_version() {
+  mkdir "$dir/programs"
+  tar -xzf "$bin/artifacts/fleet-agent-$os-$arch.tar.gz" -C "$dir/programs"
+  ssh-keygen -q -t ed25519 -N '' -f "$dir/release-key"
+  fleet artifact trust "$dir/release-key.pub" >/dev/null 2>&1
+  fleet artifact build "$dir/programs" --os "$os" --arch "$arch" --as 99.0.0 --sign-key "$dir/release-key" --out "$dir/release" >/dev/null
 }
 
 update_both() {
   say "Update both: one over SSH, the other with an order. The new version is the same program under another number"
-  mkdir "$dir/programs"
-  tar -xzf "$bin/artifacts/fleet-agent-linux-$arch.tar.gz" -C "$dir/programs"
-  ssh-keygen -q -t ed25519 -N '' -f "$dir/release-key"
-  fleet artifact trust "$dir/release-key.pub" >/dev/null 2>&1
-  fleet artifact build "$dir/programs" --os linux --arch "$arch" --as 99.0.0 --sign-key "$dir/release-key" --out "$dir/release" >/dev/null
+  build_next_version
   FLEET_ARTIFACT_DIR=$dir/release run fleet update --all --or-order
   run fleet ls -o name,version,fact.distribution,fact.kernel
 }
@@ -224,8 +312,11 @@ if [ -n "$lab_up" ]; then
   run fleet delete box --yes
 else
   roll_out_bad_version
+  leave_and_return
+  copy_sparse_file
+  update_beside_job
   say "Uninstall the agent. This removes the service, the files, the machine record and the link"
-  run fleet uninstall box
+  run fleet uninstall box --yes
   installed=''
 fi
 run fleet ls

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,7 +25,7 @@ done
 cd "$0"
 mv usr/bin/sha256sum usr/lib/
 rm -f usr/bin/flock usr/bin/setsid usr/bin/timeout usr/bin/getent
-mkdir etc/systemd/system/ssh.service.d
+mkdir -p Library/LaunchDaemons etc/systemd/system/ssh.service.d
 printf '[Service]\nPrivateMounts=yes\n' >etc/systemd/system/ssh.service.d/mounts.conf`
 	cmd := exec.Command("sh", "-c", script, root)
 	cmd.Stderr = os.Stderr
@@ -74,25 +75,28 @@ func TestInstallScriptsOnImitatedMac(t *testing.T) {
 	w.nothing(h, "dana", "ls -d "+dataGlob+" ~/Library/LaunchAgents/* 2>/dev/null; pgrep -a -u $(id -u) agentd")
 }
 
-// TestTrialScriptReportsEachStep runs the script that people with a Mac are asked to run.
-func TestTrialScriptReportsEachStep(t *testing.T) {
+// TestDemoOnImitatedMac runs the script of make demo as a Mac would, with the launchd plugin and the stand-ins.
+func TestDemoOnImitatedMac(t *testing.T) {
+	if runtime.GOARCH != "amd64" {
+		t.Skip("an artifact for darwin/arm64 can only contain Mach-O programs")
+	}
 	t.Parallel()
 	w := newWorld(t)
-	h := w.host(lab.HostSpec{Prepare: func(root string) error {
-		const script = `mkdir -p "$0" && cp -a "$1" "$0/bin" && cp ../../demo/try.sh "$0" && chown -R root: "$0" && chmod -R a+rX,go-w "$0"`
-		return exec.Command("sh", "-c", script, filepath.Join(root, "opt/fleet"), bin).Run()
-	}})
-	w.sh(h, "root", "echo ListenAddress 127.0.0.1 >>/etc/ssh/sshd_config && systemctl restart ssh")
-	w.poll("the SSH server on loopback", func() error {
-		_, err := h.Exec(t.Context(), "dana", "sh", "-c", "ssh-keyscan -t ed25519 127.0.0.1 | grep -q ssh-ed25519")
-		return err
-	})
-	report := w.sh(h, "dana", `cd && ssh-keygen -q -t ed25519 -N '' -f key && mkdir -p .ssh && cat key.pub >>.ssh/authorized_keys &&
-FLEET_BIN=/opt/fleet/bin sh /opt/fleet/try.sh key`)
-	t.Log(report)
-	_, summary, _ := strings.Cut(report, "== summary")
-	if strings.Count(summary, " ok\n") != 8 {
-		t.Error("want eight steps that succeed")
+	h := w.host(lab.HostSpec{Prepare: imitateMac})
+	key := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), "../../../.keys/artifact-sign")
+	const checkout = `mkdir -p "$0/contrib" && cp -a "$1" "$0/bin" && cp -R ../../demo "$0/contrib/" && cp "$2"/* "$0/bin/artifacts/" &&
+go build -o "$0/.cache/demo/" ../../demo/terminal ../lab/cmd/loopback && chown -R root: "$0" && chmod -R a+rX,go-w "$0"`
+	key, _ = filepath.Abs(key)
+	if out, err := exec.Command("sh", "-c", checkout, h.Root()+"/opt/fleet", bin, w.macArtifact("1.0.0", key).dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
-	w.nothing(h, "dana", "ls -d "+dataGlob+" /tmp/fleet-try-* 2>/dev/null; pgrep -a -u $(id -u) 'agentd|planed'")
+	w.allowSudo(h)
+	w.sh(h, "root", "touch /etc/mac-keeps-proc") // fleet itself runs on this host
+	for _, scope := range []string{"user", "system"} {
+		said := w.sh(h, "dana", "SCOPE="+scope+" /opt/fleet/contrib/demo/demo.sh >~/said 2>&1 || echo FAILED; cat ~/said")
+		if strings.HasPrefix(said, "FAILED") || !strings.Contains(said, "launchd") || !strings.Contains(said, "$ fleet rollback box") {
+			t.Fatalf("in %s scope: %s", scope, said)
+		}
+		w.nothing(h, "dana", "ls -d "+dataGlob+" /tmp/fleet-demo-* ~/Library/LaunchAgents/* /Library/LaunchDaemons/* 2>/dev/null; pgrep -a -u $(id -u) 'agentd|planed'")
+	}
 }

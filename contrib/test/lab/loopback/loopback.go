@@ -71,7 +71,7 @@ rm -rf "$1"
 // Start starts a server on a free port of 127.0.0.1 and waits until it responds. The context applies only to Start.
 // The caller must call Close. If Start runs as root, it creates /run/sshd, which sshd needs, and never removes it.
 func Start(ctx context.Context, opts Options) (*Server, error) {
-	sshd, err := findSSHD()
+	sshd, err := FindSSHD()
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,8 @@ func try(ctx context.Context, name, sshd string, opts Options) (*Server, error) 
 	return s, nil
 }
 
-func findSSHD() (string, error) {
+// FindSSHD returns the absolute path of sshd.
+func FindSSHD() (string, error) {
 	// sshd must be started by its absolute path.
 	for _, path := range []string{"/usr/sbin/sshd", "/usr/local/sbin/sshd", "/sbin/sshd", "/usr/bin/sshd"} {
 		if _, err := os.Stat(path); err == nil {

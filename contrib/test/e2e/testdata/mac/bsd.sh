@@ -15,6 +15,7 @@ ioreg)
   exit
   ;;
 ps) # runs outside of the SSH server's mounts, because the ps of Linux needs /proc
+  [ ! -e /proc/self ] || exec /usr/bin/ps "$@"
   exec systemd-run --user --quiet --pipe --collect /usr/bin/ps "$@" </dev/null
   ;;
 shasum)

@@ -1,6 +1,8 @@
 // Command loopback runs an SSH server on 127.0.0.1 as the current user until its standard
 // input ends. It prints one line: the user, the port, the path of a private key that can
 // log in, and the server's host key.
+//
+// With a directory as its argument, logins keep their data there and find the programs in its bin/ first.
 package main
 
 import (
@@ -14,16 +16,20 @@ import (
 )
 
 func main() {
-	if err := run(os.Stdin, os.Stdout); err != nil {
+	if err := run(os.Args[1:], os.Stdin, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "loopback:", err)
 		os.Exit(1)
 	}
 }
 
-func run(in io.Reader, out io.Writer) error {
+func run(args []string, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	s, err := loopback.Start(ctx, loopback.Options{})
+	var opts loopback.Options
+	if len(args) > 0 {
+		opts.SSHDConfig = fmt.Sprintf(`SetEnv "HOME=%[1]s" "XDG_DATA_HOME=%[1]s/.local/share" "XDG_CONFIG_HOME=%[1]s/.config" "PATH=%[1]s/bin:/usr/bin:/bin:/usr/sbin:/sbin"`, args[0])
+	}
+	s, err := loopback.Start(ctx, opts)
 	if err != nil {
 		return err
 	}
