@@ -3,7 +3,7 @@
 # their names first. The services in these packages are not started, neither now nor at
 # the next boot.
 #
-#   contrib/setup.sh quick|demo|test|check [--list]
+#   contrib/setup.sh demo|test|check [--list]
 #
 # Without root, it prints the apt-get command and fails. With FLEET_SETUP=no, or on a
 # system without apt-get, it installs no package. A program that needs a missing package then
@@ -25,27 +25,27 @@ root=no
 if [ "$(id -u)" = 0 ]; then root=yes; fi
 packages="$keys $sshd"
 case ${1:-} in
-quick) ;;
 demo) if [ $root = yes ]; then packages="$packages $host"; fi ;;
-test) packages="$packages $judges $packaging $database $neighbours"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
-check) packages="$packages $judges $packaging $database $neighbours $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
-*) echo "usage: contrib/setup.sh quick|demo|test|check [--list]" >&2; exit 2 ;;
+test) packages="$packages $judges $packaging $database $neighbours"; if [ $root = yes ]; then packages="$packages $host $accounts mmdebstrap"; fi ;;
+check) packages="$packages $judges $packaging $database $neighbours $linters"; if [ $root = yes ]; then packages="$packages $host $accounts mmdebstrap"; fi ;;
+*) echo "usage: contrib/setup.sh demo|test|check [--list]" >&2; exit 2 ;;
 esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
 if [ "${FLEET_SETUP:-}" = no ]; then exit 0; fi
 
-# Debian has no S3 server. Without one of these, make test-all skips the tests that need it, and names them.
-install_s3() { # PACKAGE DIRECTORY PROGRAM
+# Debian has no S3 server and no actionlint. Without them, the checks that need them are skipped and named.
+install_conda() { # PACKAGE DIRECTORY PROGRAM
   dir=$(cd "${0%/*}/.." && pwd)/.cache/$2
   if [ -x "$dir/bin/$3" ]; then return; fi
   echo "Installing $1 from conda-forge in .cache/$2 (FLEET_SETUP=no prevents this)" >&2
   micromamba create -y -q -p "$dir" -c conda-forge "$1" >/dev/null </dev/null || echo "cannot install $1; its tests are skipped" >&2
 }
 if [ $root = yes ] && { [ "$1" = test ] || [ "$1" = check ]; } && command -v micromamba >/dev/null; then
-  command -v weed >/dev/null || install_s3 seaweedfs seaweedfs weed
-  install_s3 minio-server minio minio
-  install_s3 garage garage garage
+  command -v weed >/dev/null || install_conda seaweedfs seaweedfs weed
+  install_conda minio-server minio minio
+  install_conda garage garage garage
 fi
+if [ "$1" = check ] && command -v micromamba >/dev/null; then install_conda actionlint actionlint actionlint; fi
 if ! command -v apt-get >/dev/null; then exit 0; fi
 
 # OpenRC is only unpacked, because its packages would replace this computer's init scripts. Only hosts of the lab run it.
@@ -71,7 +71,14 @@ for p in $packages; do
   *) missing="$missing $p" ;;
   esac
 done
-if [ -z "$missing" ]; then exit 0; fi
+build_debian13() {
+  if [ $root = no ] || [ "$1" = demo ]; then return; fi
+  "${0%/*}/test/lab/debian13.sh" </dev/null || echo "cannot build the Debian 13 system; the tests use this machine's instead" >&2
+}
+if [ -z "$missing" ]; then
+  build_debian13 "$1"
+  exit 0
+fi
 line="apt-get install --no-install-recommends$missing"
 if [ $root = no ]; then
   echo "These Debian packages are missing. Install them as root:
@@ -112,3 +119,4 @@ for p in $missing; do
     fi
   done
 done
+build_debian13 "$1"

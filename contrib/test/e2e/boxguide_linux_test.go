@@ -43,7 +43,8 @@ func TestBoxGuideWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
 	desk := r.host(lab.HostSpec{Name: "desk"})
-	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop", "desk"}, Accounts: []lab.Account{{Name: "dana", NoLinger: true}, {Name: "git"}}})
+	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop", "desk"}, Debian13: lab.HasDebian13(t),
+		Accounts: []lab.Account{{Name: "dana", NoLinger: true}, {Name: "git"}}})
 	onLaptop := func(script string) string {
 		return r.typesOn(r.laptop, "dana", "export SSH_AUTH_SOCK=~/agent\n"+script)
 	}

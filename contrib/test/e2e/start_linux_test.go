@@ -107,8 +107,8 @@ func (r *guideReader) carry(file string, from, to *lab.Host, account string) {
 }
 
 // namedServer starts the host fleet.example.org. The laptop knows each host as NAME.example.net.
-func (r *guideReader) namedServer(hosts map[string]*lab.Host) *lab.Host {
-	server := r.freshServer(lab.HostSpec{From: append(slices.Sorted(maps.Keys(hosts)), "laptop")})
+func (r *guideReader) namedServer(debian13 bool, hosts map[string]*lab.Host) *lab.Host {
+	server := r.freshServer(lab.HostSpec{From: append(slices.Sorted(maps.Keys(hosts)), "laptop"), Debian13: debian13})
 	for _, h := range append(slices.Collect(maps.Values(hosts)), server, r.laptop) {
 		r.sh(h, "root", fmt.Sprintf("echo %s fleet.example.org >>/etc/hosts", server.Addr()))
 	}
@@ -120,7 +120,7 @@ func (r *guideReader) namedServer(hosts map[string]*lab.Host) *lab.Host {
 
 // logsIn sets up the server by hand, as in plane.md.
 func (r *guideReader) logsIn(hosts map[string]*lab.Host) {
-	server := r.namedServer(hosts)
+	server := r.namedServer(false, hosts)
 	r.typesOn(server, "root", r.script("plane", "Install as a service"))
 	r.carry("fleet.invite", server, r.laptop, "dana")
 	r.types("plane", "Log in with the invitation")
@@ -136,8 +136,9 @@ const newSSHKey = "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519"
 func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
-	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}})
-	server := r.namedServer(map[string]*lab.Host{"box": box})
+	debian13 := lab.HasDebian13(t)
+	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}, Debian13: debian13})
+	server := r.namedServer(debian13, map[string]*lab.Host{"box": box})
 	r.sh(r.laptop, "dana", newSSHKey)
 	r.authorize(box, "dana")
 	r.authorize(server, "dana")

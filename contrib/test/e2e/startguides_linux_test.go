@@ -26,8 +26,8 @@ func TestServersGuideWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
 	servers := map[string]*lab.Host{}
-	for _, name := range []string{"web1", "web2"} {
-		servers[name] = r.host(lab.HostSpec{Name: name, From: []string{"laptop"}, Accounts: administrators})
+	for name, debian13 := range map[string]bool{"web1": false, "web2": lab.HasDebian13(t)} {
+		servers[name] = r.host(lab.HostSpec{Name: name, From: []string{"laptop"}, Accounts: administrators, Debian13: debian13})
 	}
 	r.logsIn(servers)
 	key := r.sh(r.laptop, "mo", "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519 && cat ~/.ssh/id_ed25519.pub")

@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // RequiredEnv is the name of an environment variable. If its value is "required" and the lab
@@ -21,10 +23,13 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Need skips the test and gives the reason if the lab cannot run. With FLEET_LAB=required,
-// the test fails instead.
+// Need leaves the test to make test-all. It skips the test and gives the reason if the lab cannot run. With
+// FLEET_LAB=required, the test fails instead.
 func Need(t TB) {
 	t.Helper()
+	if tier.IsFirst() {
+		t.Skipf(tier.Reason)
+	}
 	err := Available()
 	switch {
 	case err == nil:

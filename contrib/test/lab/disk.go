@@ -70,7 +70,11 @@ func (h *Host) makeDisk(ctx context.Context) error {
 	if err := hideInstalledOnDisk(upper); err != nil {
 		return fmt.Errorf("cannot make disk: %w", err)
 	}
-	if err := unix.Mount("fleetlab", h.root(), "overlay", 0, "lowerdir=/,upperdir="+upper+",workdir="+work); err != nil {
+	lower, err := h.lowerDir()
+	if err != nil {
+		return err
+	}
+	if err := unix.Mount("fleetlab", h.root(), "overlay", 0, "lowerdir="+lower+",upperdir="+upper+",workdir="+work); err != nil {
 		return fmt.Errorf("cannot mount overlay: %w", err)
 	}
 	if err := h.writeSystem(); err != nil {
@@ -78,6 +82,11 @@ func (h *Host) makeDisk(ctx context.Context) error {
 	}
 	if err := h.writeServer(ctx); err != nil {
 		return fmt.Errorf("cannot set up ssh server: %w", err)
+	}
+	if h.spec.Debian13 {
+		if err := h.activateSSHBySocket(); err != nil {
+			return fmt.Errorf("cannot set up ssh.socket: %w", err)
+		}
 	}
 	if h.spec.NoSystemd {
 		if err := h.writeInit(); err != nil {

@@ -14,8 +14,8 @@
 // it.
 //
 // The lower layer of a host's disk is this machine's root directory, so programs that are
-// installed here are also installed on the host. What the host writes stays in memory until
-// the lab is closed, also through power cuts.
+// installed here are also installed on the host, except with HostSpec.Debian13. What the host
+// writes stays in memory until the lab is closed, also through power cuts.
 //
 // A lab leaves nothing behind, except a route that makes 10.97.0.0/16 unreachable. If a program
 // still tries to connect to a closed lab, it therefore gets an error, and its packets do not leave

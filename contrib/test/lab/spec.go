@@ -31,6 +31,9 @@ type HostSpec struct {
 	// NoSystemd boots busybox's init, and removes the programs of systemd. Only PowerCut
 	// can turn such a host off. It needs the package busybox-static.
 	NoSystemd bool
+	// Debian13 boots a server as providers ship it, with sudo-rs, socket-activated SSH, no polkit and none of this
+	// machine's programs. It cannot be combined with another SSH server or init. See HasDebian13.
+	Debian13 bool
 	// IPv6Only gives the host no IPv4 address. The host reaches the plane at PlaneAddr6. Hidden,
 	// From, and the methods of Lab that change a host's network do not work with it.
 	IPv6Only bool

@@ -24,7 +24,7 @@ func TestSetupWithoutRootNamesMissingPackages(t *testing.T) {
 	for _, c := range []struct {
 		target, setup string
 		stops         bool
-	}{{"test", "", true}, {"test", "no", false}, {"quick", "", false}, {"demo", "", false}} {
+	}{{"test", "", true}, {"test", "no", false}, {"demo", "", false}} {
 		cmd := exec.Command("../../setup.sh", c.target)
 		cmd.Env = []string{"PATH=" + dir, "FLEET_SETUP=" + c.setup}
 		out, err := cmd.CombinedOutput()

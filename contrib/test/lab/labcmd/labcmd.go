@@ -24,7 +24,7 @@ import (
 // label marks the labs that `lab up` started. `lab down` without a number stops only these.
 const label = "lab up"
 
-const usage = `usage: lab up [-n HOSTS] [--account NAME]... [--key PUBFILE] [--detach]
+const usage = `usage: lab up [-n HOSTS] [--account NAME]... [--key PUBFILE] [--debian13] [--detach]
        lab down [LAB]
        lab exec [--account NAME] HOST -- COMMAND [ARG...]
        lab ls
@@ -97,6 +97,7 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return nil
 	})
 	key := flags.String("key", "", "file with a public key that can log in to all accounts, like the lab's own key")
+	debian13 := flags.Bool("debian13", false, "boot a minimal Debian 13 instead of this machine's system")
 	detach := flags.Bool("detach", false, "keep the lab running in the background, and return when its hosts are up")
 	if err := parse(flags, args); err != nil {
 		return err
@@ -116,13 +117,13 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		keys = append(keys, string(data))
 	}
 	if *detach {
-		again := []string{"up", "-n", strconv.Itoa(*n), "--key", *key}
+		again := []string{"up", "-n", strconv.Itoa(*n), "--key", *key, "--debian13=" + strconv.FormatBool(*debian13)}
 		for _, a := range accounts {
 			again = append(again, "--account", a.Name)
 		}
 		return detached(ctx, again, stdout, stderr)
 	}
-	return foreground(ctx, *n, lab.HostSpec{Accounts: accounts, AuthorizedKeys: keys}, stdout, stderr)
+	return foreground(ctx, *n, lab.HostSpec{Accounts: accounts, AuthorizedKeys: keys, Debian13: *debian13}, stdout, stderr)
 }
 
 // foreground starts a lab and keeps it running until a signal arrives.
