@@ -15,11 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
 
 func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
+	tier.NeedLinux(t)
 	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()

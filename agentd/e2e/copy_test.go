@@ -15,6 +15,7 @@ import (
 )
 
 func TestCopyCommand(t *testing.T) {
+	tier.NeedLinux(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

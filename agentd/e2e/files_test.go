@@ -222,6 +222,7 @@ func (r readerFunc) Read(p []byte) (int, error) { return r(p) }
 // For files in /proc and /sys, the system reports a size that differs from the length of their
 // content.
 func TestReadSystemFiles(t *testing.T) {
+	tier.NeedLinux(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -94,6 +95,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 }
 
 func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
+	tier.NeedLinux(t)
 	t.Parallel()
 	m, p, _ := installed(t)
 	// The test holds the data directory's lock, so that the starting agentd has to wait for it. While agentd waits,
@@ -238,6 +240,7 @@ func TestSecondAgentIsRefused(t *testing.T) {
 // After a restart in place, agentd uses the account's umask and reaps the processes that the
 // previous program started.
 func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
+	tier.NeedLinux(t)
 	old := syscall.Umask(0o027)
 	m, _, _ := installed(t)
 	m.start()
@@ -288,6 +291,7 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 }
 
 func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
+	tier.NeedLinux(t)
 	t.Parallel()
 	m, p, _ := installed(t)
 	if err := os.WriteFile(m.data+"/listen", []byte("127.0.0.1:0\n"), 0o600); err != nil {

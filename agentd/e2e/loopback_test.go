@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -27,6 +28,7 @@ func TestLoopbackPortNeedsToken(t *testing.T) { // R24, R31
 // checkTokenRequired checks that a loopback port serves only requests with the token, and
 // gives the same response to all others.
 func checkTokenRequired(t *testing.T, port, tok string) {
+	tier.NeedLinux(t)
 	t.Helper()
 	raw := func(request string) string {
 		c, err := net.Dial("tcp", port)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -18,6 +19,7 @@ import (
 
 // sessionHosts returns the PIDs of the machine's session hosts.
 func (m *machine) sessionHosts() (pids []int) {
+	tier.NeedLinux(m.t)
 	want, err := filepath.EvalSymlinks(m.data + "/v/agentd-shim")
 	if err != nil {
 		m.t.Fatal(err)

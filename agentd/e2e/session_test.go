@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -106,6 +107,7 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 }
 
 func TestSessionHasLoginEnvironment(t *testing.T) {
+	tier.NeedLinux(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.env = append(m.env, "NOTIFY_SOCKET=@nowhere", "FLEET_SECRET_THING=x")

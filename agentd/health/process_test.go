@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 var bin string
@@ -73,6 +74,7 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 }
 
 func TestCheckLeavesNoProcess(t *testing.T) {
+	tier.NeedLinux(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux keeps a process that has called setsid in its job")
 	}

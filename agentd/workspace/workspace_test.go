@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -187,6 +188,7 @@ func TestEnterRefusesChangedCheckout(t *testing.T) {
 }
 
 func TestPrepareRunsBeforeEachSession(t *testing.T) {
+	tier.NeedLinux(t)
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo, Branch: "other"}},
 		Prepare: `echo "$FLEET_WORKSPACE|$FLEET_BRANCH|$FLEET_REPO|$SECRET|$(pwd)|$(umask)" >>ran; tr '\0' ' ' </proc/$$/cmdline >words`})

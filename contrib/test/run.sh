@@ -1,8 +1,7 @@
 #!/bin/sh
-# Runs the tests: contrib/test/run.sh quick|first|rest|race.
+# Runs the tests: contrib/test/run.sh first|rest|race [FLAG OF GO TEST...]
 #
-#   quick  what needs no hosts and no root
-#   first  all tests that do not call tier.Slow
+#   first  all tests that do not call tier.Slow; they need no root and install nothing
 #   rest   the tests that the last run of "first" has left, with the programs that it has built
 #   race   the short tests in "first" of the product's packages that have goroutines, with the race detector
 #
@@ -22,22 +21,58 @@ if [ "${RACE:-}" = 1 ] || [ "${1:-}" = race ]; then
   CGO_ENABLED=1
 fi
 
+# source_digest covers every file of the checkout that git does not ignore, and the settings of the run.
+source_digest() {
+  {
+    go env GOVERSION GOFLAGS GOOS GOARCH
+    echo "$(id -u) $RAPID_SEED $flags"
+    git rev-parse HEAD
+    git diff --binary HEAD
+    git ls-files --others --exclude-standard
+    git ls-files --others --exclude-standard | git hash-object --stdin-paths
+  } | git hash-object --stdin
+}
+
+# running_programs lists the packages whose tests start other programs. Go's test cache does not notice changes in those.
+running_programs() {
+  {
+    go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -nE 's,^fleet.example/fleet(.*)\.test .*/contrib/test/programs[] ].*,.\1,p'
+    grep -rl --include='*_test.go' 'exec\.Command' agentd cmd contrib core planed plugins transports | sed 's,^,./,; s,/[^/]*$,,'
+  } | grep -v /testdata/ | sort -u
+}
+
 # shellcheck disable=SC2086,SC2046 # one word per flag and per package
 case ${1:-} in
-quick)
-  contrib/setup.sh quick
-  FLEET_TIER=first exec go run ./contrib/test/testrun -- $flags -short ./core/cli/clitest \
-    $(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|core/ssh|planed/cli|planed/storemove|store/postgres|core/plugin)(/|$)')
-  ;;
 first)
-  contrib/setup.sh test
+  shift
+  flags="$flags $*"
+  if [ -n "${FLEET_PASSED:-}" ]; then flags="$flags -count=1 -exec $PWD/contrib/test/skippassed.sh"; fi
+  export FLEET_TIER=first FLEET_BIN="$PWD/bin"
+  mkdir -p .cache
   rm -f $left
-  make --no-print-directory "artifact-linux-$(go env GOARCH)" >/dev/null
-  if [ -n "${FLEET_PASSED:-}" ]; then flags="$flags -exec $PWD/contrib/test/skippassed.sh"; fi
-  # No result is reused, because go test does not notice changes in the programs that a test builds.
-  # The packages that wait longest start first.
-  FLEET_TIER=first FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -leave $left -- $flags -count=1 \
-    ./contrib/test/e2e ./agentd/e2e ./contrib/test/moving ./planed/cli ./core/cli/clitest ./core/... ./planed/... ./...
+  go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's,^fleet.example/fleet,.,' >.cache/tests-packages
+  running_programs | grep -xFf .cache/tests-packages >.cache/tests-programs
+  status=0
+  echo "Unit tests:"
+  go run ./contrib/test/testrun -leave $left.units -- $flags $(grep -vxFf .cache/tests-programs .cache/tests-packages) || status=1
+
+  # These results are reused only if nothing in the checkout has changed.
+  digest=$(source_digest)
+  case $flags in *-count=*) rm -f .cache/tests-digest ;; esac
+  if [ "$(cat .cache/tests-digest 2>/dev/null)" = "$digest" ]; then
+    echo "Tests that run programs: passed before, and the source has not changed (cached)"
+  else
+    echo "Tests that run programs:"
+    rm -f .cache/tests-digest
+    make --no-print-directory "artifact-$(go env GOHOSTOS)-$(go env GOHOSTARCH)" >/dev/null
+    # The packages that wait longest start first.
+    go run ./contrib/test/testrun -leave $left.programs -- $flags -count=1 \
+      ./agentd/e2e ./contrib/test/moving ./planed/cli ./core/cli/clitest $(cat .cache/tests-programs) || exit 1
+    echo "$digest" >.cache/tests-digest
+  fi
+  cat $left.programs $left.units >$left
+  if [ "$(uname -s)" != Linux ]; then contrib/test/linuxonly.sh; fi
+  exit $status
   ;;
 rest)
   # Each further platform compiles the standard library twice. The tests under qemu and the linter compile for the others too.
@@ -51,10 +86,10 @@ race)
     xargs dirname | sort -u | grep -vE '/clitest$|/testdata/' | sed 's|^|./|')
   mkdir -p .cache
   # This test has one goroutine, and needs two minutes with the detector.
-  FLEET_TIER=first exec go run ./contrib/test/testrun -passed .cache/tests-passed -- $flags -count=1 -short -p 3 -skip '^TestLimiterForgetsSources$' ./agentd/e2e $packages
+  FLEET_TIER=race exec go run ./contrib/test/testrun -passed .cache/tests-passed -- $flags -count=1 -short -p 3 -skip '^TestLimiterForgetsSources$' ./agentd/e2e $packages
   ;;
 *)
-  echo "usage: contrib/test/run.sh quick|first|rest|race" >&2
+  echo "usage: contrib/test/run.sh first|rest|race" >&2
   exit 2
   ;;
 esac

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
@@ -203,6 +204,7 @@ func TestUnconfirmedHostRunsOnlyListedCommands(t *testing.T) { // R2
 }
 
 func TestPluginCannotReadStandardInput(t *testing.T) { // R41
+	tier.NeedLinux(t)
 	c, d := home(t)
 	withBad(t, c, "eat")
 	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-eat")
@@ -336,6 +338,7 @@ func TestAlteredPluginDoesNotRun(t *testing.T) { // R40
 }
 
 func TestPluginRunsFromPrivateCopy(t *testing.T) { // R40
+	tier.NeedLinux(t)
 	c, d := home(t)
 	path := withBad(t, c, "fine")
 	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
@@ -350,6 +353,7 @@ func TestPluginRunsFromPrivateCopy(t *testing.T) { // R40
 }
 
 func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
+	tier.NeedLinux(t)
 	t.Setenv("SSH_AUTH_SOCK", "/tmp/agent")
 	t.Setenv("ACME_PASSWORD", "hunter2")
 	c, d := home(t)

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 )
@@ -251,6 +252,7 @@ func TestProgramThatPassesNoConnectionCausesError(t *testing.T) {
 }
 
 func TestProgramDiesWithPlugin(t *testing.T) { // R41
+	tier.NeedLinux(t)
 	// The test starts itself in a child process, which acts as the plugin and starts a
 	// program. When the child process is killed, the program must end too.
 	if os.Getenv("PROXY_CHILD") != "" {

@@ -34,7 +34,6 @@ systemctl start "user@$uid.service"`
 // reboot the host, change it as root, change the lab's network or add hosts.
 func newWorldWithSharedHost(t *testing.T) (*world, *lab.Host) {
 	t.Helper()
-	chooseTier(t)
 	lab.Need(t)
 	var s sharedHost
 	select {

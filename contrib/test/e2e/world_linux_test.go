@@ -22,6 +22,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -48,7 +49,7 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) int {
-	if lab.Available() != nil {
+	if tier.IsFirst() || lab.Available() != nil {
 		return m.Run() // without a lab, each test is skipped and prints the reason
 	}
 	if err := lab.HideInstalled(); err != nil {
@@ -128,7 +129,6 @@ func newWorldOf(t *testing.T, binDir string) *world {
 // newWorldAt is like newWorldOf, but the plane listens at the address that at() returns.
 func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) (string, error)) *world {
 	t.Helper()
-	chooseTier(t)
 	lab.Need(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()

@@ -81,16 +81,14 @@ func (p Programs) Planed() string { return filepath.Join(p.Bin, "planed") }
 func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 
 // Need returns the programs of the release, and builds them if this computer has not done so yet. It skips the test
-// with -short, and if the history of this clone does not contain the release. A test of any release but the
-// latest is left to make test-all.
+// with -short, and if the history of this clone does not contain the release. The test is left to
+// make test-all.
 func (r Release) Need(t testing.TB) Programs {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("building the released programs takes too long for -short")
 	}
-	if r != Latest {
-		tier.Slow(t)
-	}
+	tier.Slow(t)
 	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
 		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", r.Name())
 	}
