@@ -267,6 +267,7 @@ func TestTwoLabsCanRunAtOnce(t *testing.T) {
 }
 
 func TestNeedReportsMissingLab(t *testing.T) {
+	t.Setenv("FLEET_TIER", "") // make test leaves every test on hosts
 	if lab.Available() == nil {
 		t.Log("the lab can run here, so Need must do nothing")
 	}
