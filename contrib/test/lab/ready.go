@@ -143,6 +143,9 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 			break
 		}
 		bus := fmt.Sprintf("/proc/%d/root/run/user/%d/bus", pid, a.UID)
+		if h.spec.Debian13 { // its accounts have no message bus
+			bus = fmt.Sprintf("/proc/%d/root/run/user/%d/systemd/private", pid, a.UID)
+		}
 		if _, err := os.Lstat(bus); err != nil && !a.NoLinger {
 			return fmt.Errorf("account %s has no service manager yet", a.Name)
 		}
