@@ -121,7 +121,7 @@ func specToWire(s Spec) *servicev1.Spec {
 	return &servicev1.Spec{
 		Name: s.Name, Scope: scopes.toEnum(s.Scope), User: s.User, Argv: s.Argv,
 		DataDir: s.DataDir, RuntimeDir: s.RuntimeDir, LogFile: s.LogFile, Latch: s.Latch,
-		StartTimeoutS: seconds(s.StartTimeout), StopTimeoutS: seconds(s.StopTimeout),
+		StartTimeoutS: seconds(s.StartTimeout), StopTimeoutS: seconds(s.StopTimeout), Details: s.Details,
 	}
 }
 
@@ -131,6 +131,7 @@ func specFromWire(p *servicev1.Spec) Spec {
 		DataDir: p.GetDataDir(), RuntimeDir: p.GetRuntimeDir(), LogFile: p.GetLogFile(), Latch: p.GetLatch(),
 		StartTimeout: time.Duration(p.GetStartTimeoutS()) * time.Second,
 		StopTimeout:  time.Duration(p.GetStopTimeoutS()) * time.Second,
+		Details:      p.GetDetails(),
 	}
 }
 
@@ -143,7 +144,7 @@ func seconds(d time.Duration) uint32 {
 func detectionToWire(d Detection) *servicev1.DetectResponse {
 	p := &servicev1.DetectResponse{
 		Score: uint32(min(max(d.Score, 0), 100)), Reason: d.Reason, SparesSessions: d.SparesSessions,
-		LatchAware: d.LatchAware, Logs: d.Logs, Linger: d.Linger, Version: d.Version,
+		LatchAware: d.LatchAware, Logs: d.Logs, Linger: d.Linger, Version: d.Version, Details: d.Details,
 	}
 	for _, s := range d.Scopes {
 		p.Scopes = append(p.Scopes, scopes.toEnum(s))
@@ -154,7 +155,7 @@ func detectionToWire(d Detection) *servicev1.DetectResponse {
 func detectionFromWire(p *servicev1.DetectResponse) Detection {
 	d := Detection{
 		Score: int(min(p.GetScore(), 100)), Reason: p.GetReason(), SparesSessions: p.GetSparesSessions(),
-		LatchAware: p.GetLatchAware(), Logs: p.GetLogs(), Linger: p.GetLinger(), Version: p.GetVersion(),
+		LatchAware: p.GetLatchAware(), Logs: p.GetLogs(), Linger: p.GetLinger(), Version: p.GetVersion(), Details: p.GetDetails(),
 	}
 	for _, s := range p.GetScopes() {
 		if w := scopes.toWord(s, ""); w != "" {

@@ -1,23 +1,26 @@
 // Package sdk is the only fleet package that a plugin needs to import.
 //
-// A plugin is a program with the name fleet-KIND-NAME that implements one
-// interface: ServiceManager, Probe or Transport. Its main function is one call:
+// A plugin is a program named fleet-KIND-NAME. It implements one interface, and its main function is one call:
 //
-//	func main() { sdk.ServeProbe(description, probe{}) }
+//	Kind       Interface         main calls        Purpose
+//	service    [ServiceManager]  [ServeService]    keeps the agent running on a machine
+//	probe      [Probe]           [ServeProbe]      reports why a machine cannot accept work
+//	transport  [Transport]       [ServeTransport]  connects to an SSH server
 //
-// This call answers `NAME describe` and `NAME --version`. If fleet started the program, the call
-// serves the interface until fleet closes the connection. In this documentation, "the host"
-// is the fleet process that started the plugin. The interface Host is something else: it
-// gives a plugin access to a machine.
+// Start from the example of your interface, or from a template in contrib/vendorplugin. A service manager or probe
+// reaches the machine through [Host], usually with [Output] and [Exists]. A service manager can embed [ServiceDefaults]
+// and start the agent with [StartScript]. Package sdktest has a fake Host for unit tests, and package conformance has the
+// checks that `fleet plugin test PATH` runs.
 //
-// The SDK uses standard input and standard output, so a plugin must not read or write them. A
-// plugin logs through Logger. When the host exits for any reason, the SDK ends the plugin's
-// process group and removes its sockets.
+// The SDK uses standard input and standard output, so log through [Logger]. When fleet exits for any reason, the SDK
+// stops the plugin's process group and removes its sockets. Private keys, trust decisions and credentials stay in
+// fleet's process, where a plugin cannot reach them.
 //
-// A service manager or probe accesses a machine only through the interface Host. Private
-// keys, trust decisions and credentials stay in the host process. A plugin cannot reach them.
+// # Not for plugins
 //
-// Package conformance tests a plugin. `fleet plugin test PATH` runs these tests.
-//
-// The package must not import any other part of fleet.
+// "The host" in this documentation is the fleet process that started the plugin, not the interface Host. The following
+// names implement the host's side of the protocol. They remain exported for compatibility, but plugins do not need them:
+// Attach, CallingConnection, ClampRead, ConnectionLost, EnvRunDir, ErrorFromWire, ErrorToWire, ForConnection, Handshake,
+// Machines, MaxMessage, ModeToWire, NewMachines, ParseDescription, ParseFileName, ProbeClient, ProtocolVersion,
+// RegisterTransportHost, RunDirPrefix, and the functions whose names start with Remote.
 package sdk

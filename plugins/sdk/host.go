@@ -2,7 +2,10 @@ package sdk
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io/fs"
+	"strings"
 	"time"
 )
 
@@ -41,6 +44,26 @@ type Host interface {
 	// Progress shows the person one line of text about what the plugin is waiting
 	// for. The host is allowed to ignore the call.
 	Progress(ctx context.Context, message string)
+}
+
+// Output runs a command and returns its standard output without surrounding white space. Unlike Host.Run, it turns a
+// nonzero exit code into an error, which quotes what the program printed.
+func Output(ctx context.Context, h Host, c Command) (string, error) {
+	r, err := h.Run(ctx, c)
+	if err == nil && r.Exit != 0 {
+		printed := strings.TrimSpace(string(r.Stdout) + string(r.Stderr))
+		err = fmt.Errorf("%s failed with exit code %d: %s", c.Argv[0], r.Exit, strings.ToValidUTF8(printed, "?"))
+	}
+	return strings.TrimSpace(string(r.Stdout)), err
+}
+
+// Exists reports whether a path exists on the machine. It returns an error only if it cannot tell.
+func Exists(ctx context.Context, h Host, path string) (bool, error) {
+	_, err := h.Stat(ctx, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // Size limits for Host methods, in bytes.

@@ -23,7 +23,25 @@ func (s serviceClient) Detect(ctx context.Context, h Host) (Detection, error) {
 	machine, back := s.m.lend(h)
 	defer back()
 	r, err := s.c.Detect(ctx, &servicev1.DetectRequest{Machine: machine})
+	if err == nil {
+		err = checkDetails(r.GetDetails())
+	}
 	return detectionFromWire(r), ErrorFromWire(err)
+}
+
+// maxDetails limits the entries in Detection.Details.
+const maxDetails = 16
+
+func checkDetails(details map[string]string) error {
+	if len(details) > maxDetails {
+		return fmt.Errorf("the plugin returned %d entries in Detection.Details; the limit is %d", len(details), maxDetails)
+	}
+	for key, value := range details {
+		if !printable(key, 64) || !printable(value, 1024) {
+			return fmt.Errorf("the entry %.64q in Detection.Details is too long or contains control characters", key)
+		}
+	}
+	return nil
 }
 
 func (s serviceClient) Render(ctx context.Context, f Facts, spec Spec) (Rendered, error) {

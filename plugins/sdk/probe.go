@@ -20,8 +20,11 @@ type Severity string
 
 // Values of Severity.
 const (
-	SeverityBlock Severity = "block" // the machine accepts no work
-	SeverityWarn  Severity = "warn"  // the machine accepts work, but fleet shows a warning
+	// SeverityBlock makes orders wait until the finding is gone, if its code has the form VENDOR.CODE. Repairs, agent
+	// updates, signer changes, cancellations, relayed connections and undo still run, and so do commands over SSH.
+	SeverityBlock Severity = "block"
+	// SeverityWarn only makes fleet show a warning.
+	SeverityWarn Severity = "warn"
 )
 
 // Finding is one problem on a machine. fleet shows it as a blocker. A machine reports only the first 400 bytes of

@@ -116,8 +116,8 @@ func (p Plugin) main(args []string, stdout, stderr io.Writer) int {
 
 var logger = hclog.NewNullLogger()
 
-// Logger returns the plugin's logger. The host copies the messages to its own log. Messages
-// that are logged before the SDK starts to serve the plugin are discarded.
+// Logger returns the plugin's logger. On a workstation, fleet -v shows the messages. On a machine, those at level Info
+// and above go to the agent's log. Messages that are logged before the SDK starts to serve the plugin are discarded.
 func Logger() hclog.Logger { return logger }
 
 func (p Plugin) serve() {

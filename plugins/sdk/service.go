@@ -8,7 +8,10 @@ import (
 )
 
 // ServiceManager registers fleet's agent as a service on a machine, and starts, stops and inspects that
-// service. The plugin usually runs on a person's workstation and reaches the machine only through Host.
+// service. The plugin runs on the user's workstation or on the machine, and reaches the machine only through Host.
+//
+// fleet also registers short-lived helper services with another Spec.Name and Spec.Argv, so derive the names of the
+// service and its files from Spec.Name.
 //
 // Calling a method twice must have the same effect as calling it once. A method that the
 // service manager cannot support returns ErrUnsupported.
@@ -28,7 +31,8 @@ type ServiceManager interface {
 	// Enable makes the service start when the machine boots. fleet writes the files
 	// before it calls Enable. If the service cannot start at boot, Enable returns an
 	// error that explains why and wraps ErrUnsupported. fleet shows this error and still
-	// calls Start.
+	// calls Start. fleet also calls Enable while a disk image is built, when the service manager
+	// is not running, so leave commands that need it to Reload and Start.
 	Enable(ctx context.Context, h Host, s Spec) error
 	// Start starts the service if it is not running. It does not have to wait until the service runs, because
 	// fleet checks that with Status.
@@ -49,6 +53,22 @@ type ServiceManager interface {
 	// Disable stops the service and undoes Enable. fleet then removes the files and
 	// calls Reload.
 	Disable(ctx context.Context, h Host, s Spec) error
+}
+
+// ServiceDefaults implements the optional methods of ServiceManager. Embed it, and override what you need.
+type ServiceDefaults struct{}
+
+// Reload does nothing, which suits a service manager that reads its files at each start.
+func (ServiceDefaults) Reload(context.Context, Host, Spec) error { return nil }
+
+// Logs returns ErrUnsupported, so that fleet reads Spec.LogFile.
+func (ServiceDefaults) Logs(context.Context, Host, Spec, int) ([]byte, error) {
+	return nil, ErrUnsupported
+}
+
+// Linger returns ErrUnsupported, which suits a service that does not depend on logins.
+func (ServiceDefaults) Linger(context.Context, Host, Spec, bool) (Linger, error) {
+	return Linger{}, ErrUnsupported
 }
 
 // Scope says whether a service belongs to an account or to the system.
@@ -73,6 +93,9 @@ type Spec struct {
 	Latch        string        // absolute path; while this file exists, the service must not start by itself
 	StartTimeout time.Duration // whole seconds, up to one hour
 	StopTimeout  time.Duration // whole seconds, up to one hour
+	// Details is Detection.Details from when the service was registered. It is empty if Detect found nothing, as in
+	// a conformance test on a workstation, so provide defaults.
+	Details map[string]string
 }
 
 // SharedHomeFile returns the path of a file that exists if another host has used the account's home directory, for
@@ -98,6 +121,9 @@ type Detection struct {
 	Logs           bool    // the method ServiceManager.Logs is supported
 	Linger         bool    // a service in ScopeUser needs lingering, as if Description.Needs contained NeedLinger
 	Version        string  // version of the service manager, to show to people
+	// Details passes what Detect found, such as a directory, to the other methods as Spec.Details. It can have 16
+	// entries, with keys of up to 64 bytes and values of up to 1,024, and no control characters.
+	Details map[string]string
 }
 
 // Rendered is the result of ServiceManager.Render.

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Transport opens connections to SSH servers. It does not speak SSH to the target. It
-// must not read from the connection that it returns.
+// Transport opens connections to SSH servers. It does not speak SSH to the target, and the
+// connection that it returns must deliver every byte from the server, including the greeting. A transport gets none of
+// the user's environment, so use ssh's ProxyCommand to wrap a command that needs it.
 //
 // If a Transport implements io.Closer, the SDK calls Close when the host stops the plugin.
 type Transport interface {

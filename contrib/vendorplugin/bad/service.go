@@ -69,7 +69,7 @@ func (s service) Start(ctx context.Context, h sdk.Host, spec sdk.Spec) error {
 		return err
 	}
 	_, err := s.run(ctx, h, spec, `f=$1.pid; [ ! -e "$2" ] || exit 0; shift 2
-kill -0 "$(cat "$f" 2>/dev/null)" 2>/dev/null || { setsid "$@" </dev/null >/dev/null 2>&1 & echo $! >"$f"; }`)
+kill -0 "$(cat "$f" 2>/dev/null)" 2>/dev/null || { sh "${f%/*}/../guard" starting 2>/dev/null; setsid "$@" </dev/null >/dev/null 2>&1 & echo $! >"$f"; }`)
 	return err
 }
 

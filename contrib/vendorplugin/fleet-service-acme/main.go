@@ -70,6 +70,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=notify
 Slice=acme.slice
+ExecStartPre=-/bin/sh %s starting
 ExecStart=%s
 Restart=always
 RestartSec=2
@@ -80,7 +81,7 @@ TimeoutStopSec=%d
 
 [Install]
 WantedBy=default.target
-`, s.Latch, strings.Join(s.Argv, " "), int(s.StartTimeout/time.Second), int(s.StopTimeout/time.Second))
+`, s.Latch, s.GuardFile(), strings.Join(s.Argv, " "), int(s.StartTimeout/time.Second), int(s.StopTimeout/time.Second))
 	local := func(verb string) []string { return []string{"systemctl", "--user", verb, unit(s)} }
 	return sdk.Rendered{
 		Unit: unit(s),
@@ -97,11 +98,7 @@ func systemctl(ctx context.Context, h sdk.Host, args ...string) (string, error) 
 		return "", err
 	}
 	argv := append([]string{"env", "XDG_RUNTIME_DIR=" + runtimeDir(f), "systemctl", "--user"}, args...)
-	r, err := h.Run(ctx, sdk.Command{Argv: argv})
-	if err == nil && r.Exit != 0 {
-		err = fmt.Errorf("systemctl %s: exit %d: %s", args[0], r.Exit, strings.TrimSpace(string(r.Stderr)))
-	}
-	return string(r.Stdout), err
+	return sdk.Output(ctx, h, sdk.Command{Argv: argv})
 }
 
 func (manager) Reload(ctx context.Context, h sdk.Host, _ sdk.Spec) error {

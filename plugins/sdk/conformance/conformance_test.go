@@ -1,9 +1,11 @@
 package conformance
 
 import (
+	"bufio"
 	"context"
 	"net"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,6 +35,31 @@ func TestTransportThatNeverEndsConnectionFails(t *testing.T) {
 		}
 	}
 	t.Errorf("there is no check %q", name)
+}
+
+// awaitsGreeting is a transport that wraps a command, and learns that it is connected only from the server's first byte.
+type awaitsGreeting struct {
+	net.Conn
+	r *bufio.Reader
+}
+
+func (awaitsGreeting) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(t.Hop.Host, strconv.Itoa(t.Hop.Port)))
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	r := bufio.NewReader(c)
+	_, err = r.Peek(1)
+	return awaitsGreeting{c, r}, err
+}
+
+func (c awaitsGreeting) Read(b []byte) (int, error) { return c.r.Read(b) }
+
+func TestTransportMayWaitForGreeting(t *testing.T) {
+	for _, c := range Transport(t.Context(), awaitsGreeting{}, TransportEnv{}) {
+		c.Report(t)
+	}
 }
 
 func TestLateCallIsReportedWithItsEvent(t *testing.T) {

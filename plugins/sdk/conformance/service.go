@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/startcommand"
@@ -37,6 +36,10 @@ var awkward = []string{
 }
 
 // Service runs the conformance checks for a service manager, and returns their results.
+//
+// The rule for paths: Render must reject a path or argument that contains a control character or invalid UTF-8, even
+// if it could quote it. Spec.Check does that. For any other character, such as a space or a quote, Render may either
+// quote it correctly or return an error.
 func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check {
 	s := &suite{ctx: ctx}
 	var found sdk.Detection
@@ -49,6 +52,9 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		found = d
 		return err
 	})
+	if env.Spec.Details == nil {
+		env.Spec.Details = found.Details
+	}
 	s.check("detect returns a score and a reason", func(context.Context) error {
 		switch {
 		case found.Score < 0 || found.Score > 100:
@@ -75,6 +81,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return renderedWell(a, env.Spec)
 	})
 	s.check("render handles directories with special characters", func(ctx context.Context) error {
+		var problems []string
 		for _, a := range awkward {
 			spec := moved(env.Spec, path.Join("/srv", a))
 			r, err := m.Render(ctx, env.Facts, spec)
@@ -82,24 +89,28 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 				continue
 			}
 			if err := renderedWell(r, spec); err != nil {
-				return fmt.Errorf("%q: %w", a, err)
+				problems = append(problems, fmt.Sprintf("%q: %v", a, err))
 			}
 		}
-		return nil
+		return joined(problems)
 	})
 	s.check("render refuses names and paths that would add lines to a service file", func(ctx context.Context) error {
-		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
-			spec := moved(env.Spec, path.Join("/srv", a))
-			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
-				return fmt.Errorf("the path %q was accepted in %s", a, unchecked(ctx, m, env, a))
-			}
-		}
+		var problems []string
 		for _, name := range []string{"", "../x", "a/b", "a b", "a\nb"} {
 			spec := env.Spec
 			spec.Name = name
 			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
-				return fmt.Errorf("the name %q was accepted in Spec.Name", name)
+				problems = append(problems, fmt.Sprintf("the name %q was accepted in Spec.Name", name))
 			}
+		}
+		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
+			spec := moved(env.Spec, path.Join("/srv", a))
+			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
+				problems = append(problems, fmt.Sprintf("the path %q was accepted in %s", a, unchecked(ctx, m, env, a)))
+			}
+		}
+		if problems != nil {
+			return fmt.Errorf("call Spec.Check in Render: %w", joined(problems))
 		}
 		return nil
 	})
@@ -128,6 +139,14 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	})
 	life(s, m, env, found)
 	return s.checks
+}
+
+// joined returns one error for all problems, or nil if there are none.
+func joined(problems []string) error {
+	if len(problems) == 0 {
+		return nil
+	}
+	return errors.New(strings.Join(problems, "; "))
 }
 
 // moved returns a copy of the spec for an installation in another directory.
@@ -188,7 +207,8 @@ func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
 // life registers, starts, stops and removes the service.
 func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 	h := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseChange}
-	spec := env.Spec
+	standIns := standIns{env.Spec}
+	spec := standIns.wrapped()
 	is := func(ctx context.Context, want ...sdk.State) (sdk.Status, error) {
 		var st sdk.Status
 		var err error
@@ -196,12 +216,8 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			if st, err = m.Status(ctx, h, spec); err == nil && slices.Contains(want, st.State) {
 				return st, nil
 			}
-			t := time.NewTimer(100 * time.Millisecond)
-			select {
-			case <-ctx.Done():
-				t.Stop()
+			if !pause(ctx) {
 				return st, errors.Join(fmt.Errorf("the status is %q (%s), not %q", st.State, st.Detail, want), err)
-			case <-t.C:
 			}
 		}
 	}
@@ -241,7 +257,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		return errors.Join(m.Stop(ctx, h, spec), m.Disable(ctx, h, spec))
 	})
 	step("the service starts, and its status shows it", func(ctx context.Context) error {
-		if err := env.Write(r.Files); err != nil {
+		if err := env.Write(append(standIns.files(), r.Files...)); err != nil {
 			return err
 		}
 		if err := m.Reload(ctx, h, spec); err != nil {
@@ -262,7 +278,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			return fmt.Errorf("after Enable, the status has AtBoot %t, not %t", st.AtBoot, atBoot)
 		}
 		pid = st.PID
-		return nil
+		return standIns.awaitSession(ctx, h)
 	})
 	step("starting a running service changes nothing", func(ctx context.Context) error {
 		_ = m.Start(ctx, h, spec)
@@ -285,6 +301,21 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		}
 		return err
 	})
+	// Later steps do not depend on these two checks.
+	for _, c := range []struct {
+		name  string
+		check func(context.Context, sdk.Host) error
+	}{
+		{"the guard runs before each start", standIns.checkGuard},
+		{"sessions survive a restart", standIns.stopSession},
+	} {
+		s.check(c.name, func(ctx context.Context) error {
+			if !ok {
+				return skip("an earlier step failed")
+			}
+			return c.check(ctx, h)
+		})
+	}
 	step("the service stops, and stopping it again succeeds", func(ctx context.Context) error {
 		if err := errors.Join(m.Stop(ctx, h, spec), m.Stop(ctx, h, spec)); err != nil {
 			return err

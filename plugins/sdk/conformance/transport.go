@@ -39,16 +39,9 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			return sdk.Target{Destination: host, Hop: sdk.Hop{ID: "target", Host: host, Port: port, User: "nobody"}}
 		}
 	}
-	const greeting = "SSH-2.0-greeting\r\n"
 
 	s.check("the transport reads nothing, and data passes in both directions", func(ctx context.Context) error {
-		port, end, err := listen(func(c net.Conn) error {
-			if _, err := io.WriteString(c, greeting); err != nil {
-				return err
-			}
-			_, err := io.Copy(c, c)
-			return err
-		})
+		port, end, err := listen(echo)
 		if err != nil {
 			return skip(err.Error())
 		}
@@ -59,9 +52,8 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		}
 		defer c.Close()
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
-		b := make([]byte, len(greeting))
-		if _, err := io.ReadFull(c, b); err != nil || string(b) != greeting {
-			return fmt.Errorf("read %q (error %v), but the server sent %q", b, err, greeting)
+		if err := expect(c, greeting); err != nil {
+			return err
 		}
 		big := make([]byte, 1<<20)
 		for i := range big {
@@ -86,10 +78,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	})
 
 	s.check("the data of two connections is not mixed", func(ctx context.Context) error {
-		port, end, err := listen(func(c net.Conn) error {
-			_, err := io.Copy(c, c)
-			return err
-		})
+		port, end, err := listen(echo)
 		if err != nil {
 			return skip(err.Error())
 		}
@@ -104,9 +93,8 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			if _, err := io.WriteString(c, word); err != nil {
 				return err
 			}
-			b := make([]byte, len(word))
-			if _, err := io.ReadFull(c, b); err != nil || string(b) != word {
-				return fmt.Errorf("read %q (error %v), but the server sent %q", b, err, word)
+			if err := expect(c, greeting+word); err != nil {
+				return err
 			}
 		}
 		return nil
@@ -126,10 +114,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		}
 		defer c.Close()
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
-		if n, err := c.Read(make([]byte, 1)); n != 0 || err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("after the server closed the connection, Read returned %d bytes and the error %v", n, err)
-		}
-		return nil
+		return expectEnd(c)
 	})
 
 	s.check("connecting to a closed port gives an error with a text", func(ctx context.Context) error {
@@ -167,7 +152,35 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	return s.checks
 }
 
-// listen starts a server on the loopback interface. end() stops the server.
+const greeting = "SSH-2.0-greeting\r\n"
+
+func echo(c net.Conn) error {
+	_, err := io.Copy(c, c)
+	return err
+}
+
+func expect(c net.Conn, want string) error {
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
+		return fmt.Errorf("read %q (error %v), but the server sent %q", got, err, want)
+	}
+	return nil
+}
+
+// expectEnd returns an error unless the connection closes after at most the greeting.
+func expectEnd(c net.Conn) error {
+	got, err := io.ReadAll(io.LimitReader(c, int64(len(greeting))+1))
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return errors.New("the connection is still open")
+	}
+	if !strings.HasPrefix(greeting, string(got)) {
+		return fmt.Errorf("read %q, which the server did not send", got)
+	}
+	return nil
+}
+
+// listen starts a server on the loopback interface. Like sshd, it speaks first, because a transport that wraps a
+// command may wait for that to learn that it is connected. end() stops the server.
 func listen(serve func(net.Conn) error) (port int, end func(), err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -184,7 +197,9 @@ func listen(serve func(net.Conn) error) (port int, end func(), err error) {
 			go func() { // this goroutine ends when the check closes its connection, or after 30 s
 				defer c.Close()
 				_ = c.SetDeadline(time.Now().Add(30 * time.Second))
-				_ = serve(c)
+				if _, err := io.WriteString(c, greeting); err == nil {
+					_ = serve(c)
+				}
 			}()
 		}
 	}()
@@ -204,7 +219,6 @@ type Hops interface {
 
 // jumping checks connections through jump hosts.
 func (s *suite) jumping(d Dialer, env TransportEnv) {
-	echo := func(c net.Conn) error { _, err := io.Copy(c, c); return err }
 	s.check("the transport does not log in to a jump host whose key is refused", func(ctx context.Context) error {
 		port, end, err := listen(echo)
 		if err != nil {
@@ -241,8 +255,8 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 		hops := env.Hops.Hops()
 		last := hops[len(hops)-1].ID
 		env.Hops.Drop(last)
-		if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("the connection to the target is still open: %v", err)
+		if err := expectEnd(c); err != nil {
+			return err
 		}
 		within, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
@@ -278,8 +292,7 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 		gone := make(chan struct{})
 		port, end, err := listen(func(c net.Conn) error {
 			defer close(gone)
-			_, err := io.Copy(c, c)
-			return err
+			return echo(c)
 		})
 		if err != nil {
 			return skip(err.Error())

@@ -49,7 +49,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		return sdk.Detection{Reason: "process 1 is systemd"}, nil
 	}
 	for _, path := range []string{stateDir + "/softlevel", supervisor} {
-		found, err := exists(ctx, h, path)
+		found, err := sdk.Exists(ctx, h, path)
 		if err != nil {
 			return sdk.Detection{}, err
 		}
@@ -61,14 +61,6 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		return sdk.Detection{Reason: "OpenRC has only system scope, which needs root or sudo"}, nil
 	}
 	return sdk.Detection{Score: 100, Reason: "OpenRC has booted the machine", Scopes: []sdk.Scope{sdk.ScopeSystem}, SparesSessions: true, LatchAware: true}, nil
-}
-
-func exists(ctx context.Context, h sdk.Host, path string) (bool, error) {
-	_, err := h.Stat(ctx, path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
 }
 
 // asRoot runs a command, and returns an error unless it succeeds.
@@ -123,7 +115,7 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 }
 
 func atBoot(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
-	return exists(ctx, h, "/etc/runlevels/"+runlevel+"/"+serviceName(s))
+	return sdk.Exists(ctx, h, "/etc/runlevels/"+runlevel+"/"+serviceName(s))
 }
 
 // states maps the exit codes of "rc-service NAME status" to states.
@@ -138,7 +130,7 @@ var states = map[int]sdk.State{
 // Status asks OpenRC, and checks that the supervised process exists.
 func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, error) {
 	unknown := sdk.Status{State: sdk.StateUnknown}
-	registered, err := exists(ctx, h, initScriptPath(s))
+	registered, err := sdk.Exists(ctx, h, initScriptPath(s))
 	if err != nil {
 		return unknown, err
 	}
@@ -159,7 +151,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if st.State != sdk.StateRunning {
 		return st, nil
 	}
-	latched, err := exists(ctx, h, s.Latch)
+	latched, err := sdk.Exists(ctx, h, s.Latch)
 	if err != nil {
 		return unknown, err
 	}
@@ -189,7 +181,7 @@ func supervised(ctx context.Context, h sdk.Host, s sdk.Spec) (int, error) {
 	if err != nil || pid <= 0 { // the file is being written
 		return 0, nil
 	}
-	alive, err := exists(ctx, h, "/proc/"+strconv.Itoa(pid))
+	alive, err := sdk.Exists(ctx, h, "/proc/"+strconv.Itoa(pid))
 	if !alive {
 		return 0, err
 	}

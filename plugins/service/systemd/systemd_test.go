@@ -44,6 +44,7 @@ start() {
 	pid >/dev/null && return 0
 	latch=$(sed -n 's/^ConditionPathExists=!//p' "$unit")
 	[ ! -e "$latch" ] || return 0
+	eval "$(sed -n 's/^ExecStartPre=-//p' "$unit")"
 	eval "set -- $(sed -n 's/^ExecStart=//p' "$unit")"
 	"$@" </dev/null >/dev/null 2>&1 &
 	echo $! >"$run.pid"

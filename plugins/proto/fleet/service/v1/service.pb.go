@@ -170,7 +170,9 @@ type Spec struct {
 	// How long the agent may take to start, in seconds.
 	StartTimeoutS uint32 `protobuf:"varint,9,opt,name=start_timeout_s,json=startTimeoutS,proto3" json:"start_timeout_s,omitempty"`
 	// How long a stop may take before the main process is killed, in seconds.
-	StopTimeoutS  uint32 `protobuf:"varint,10,opt,name=stop_timeout_s,json=stopTimeoutS,proto3" json:"stop_timeout_s,omitempty"`
+	StopTimeoutS uint32 `protobuf:"varint,10,opt,name=stop_timeout_s,json=stopTimeoutS,proto3" json:"stop_timeout_s,omitempty"`
+	// DetectResponse.details from when the service was registered.
+	Details       map[string]string `protobuf:"bytes,11,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -275,6 +277,13 @@ func (x *Spec) GetStopTimeoutS() uint32 {
 	return 0
 }
 
+func (x *Spec) GetDetails() map[string]string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
 // DetectRequest names the machine.
 type DetectRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -342,7 +351,9 @@ type DetectResponse struct {
 	// lingering is enabled for the account.
 	Linger bool `protobuf:"varint,7,opt,name=linger,proto3" json:"linger,omitempty"`
 	// The version of the service manager, for people.
-	Version       string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	Version string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	// What the plugin found, such as a directory. fleet returns it in Spec.details.
+	Details       map[string]string `protobuf:"bytes,9,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -431,6 +442,13 @@ func (x *DetectResponse) GetVersion() string {
 		return x.Version
 	}
 	return ""
+}
+
+func (x *DetectResponse) GetDetails() map[string]string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
 }
 
 // RenderRequest contains everything that determines the files.
@@ -1588,7 +1606,7 @@ var File_fleet_service_v1_service_proto protoreflect.FileDescriptor
 
 const file_fleet_service_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1efleet/service/v1/service.proto\x12\x10fleet.service.v1\x1a\x18fleet/host/v1/host.proto\"\xac\x02\n" +
+	"\x1efleet/service/v1/service.proto\x12\x10fleet.service.v1\x1a\x18fleet/host/v1/host.proto\"\xa7\x03\n" +
 	"\x04Spec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x05scope\x18\x02 \x01(\x0e2\x17.fleet.service.v1.ScopeR\x05scope\x12\x12\n" +
@@ -1601,9 +1619,13 @@ const file_fleet_service_v1_service_proto_rawDesc = "" +
 	"\x05latch\x18\b \x01(\tR\x05latch\x12&\n" +
 	"\x0fstart_timeout_s\x18\t \x01(\rR\rstartTimeoutS\x12$\n" +
 	"\x0estop_timeout_s\x18\n" +
-	" \x01(\rR\fstopTimeoutS\")\n" +
+	" \x01(\rR\fstopTimeoutS\x12=\n" +
+	"\adetails\x18\v \x03(\v2#.fleet.service.v1.Spec.DetailsEntryR\adetails\x1a:\n" +
+	"\fDetailsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\")\n" +
 	"\rDetectRequest\x12\x18\n" +
-	"\amachine\x18\x01 \x01(\tR\amachine\"\xff\x01\n" +
+	"\amachine\x18\x01 \x01(\tR\amachine\"\x84\x03\n" +
 	"\x0eDetectResponse\x12\x14\n" +
 	"\x05score\x18\x01 \x01(\rR\x05score\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12/\n" +
@@ -1613,7 +1635,11 @@ const file_fleet_service_v1_service_proto_rawDesc = "" +
 	"latchAware\x12\x12\n" +
 	"\x04logs\x18\x06 \x01(\bR\x04logs\x12\x16\n" +
 	"\x06linger\x18\a \x01(\bR\x06linger\x12\x18\n" +
-	"\aversion\x18\b \x01(\tR\aversion\"g\n" +
+	"\aversion\x18\b \x01(\tR\aversion\x12G\n" +
+	"\adetails\x18\t \x03(\v2-.fleet.service.v1.DetectResponse.DetailsEntryR\adetails\x1a:\n" +
+	"\fDetailsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
 	"\rRenderRequest\x12*\n" +
 	"\x05facts\x18\x01 \x01(\v2\x14.fleet.host.v1.FactsR\x05facts\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.fleet.service.v1.SpecR\x04spec\"^\n" +
@@ -1717,7 +1743,7 @@ func file_fleet_service_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_fleet_service_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_fleet_service_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_fleet_service_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_fleet_service_v1_service_proto_goTypes = []any{
 	(Scope)(0),              // 0: fleet.service.v1.Scope
 	(State)(0),              // 1: fleet.service.v1.State
@@ -1745,51 +1771,55 @@ var file_fleet_service_v1_service_proto_goTypes = []any{
 	(*LingerResponse)(nil),  // 23: fleet.service.v1.LingerResponse
 	(*DisableRequest)(nil),  // 24: fleet.service.v1.DisableRequest
 	(*DisableResponse)(nil), // 25: fleet.service.v1.DisableResponse
-	(*v1.Facts)(nil),        // 26: fleet.host.v1.Facts
+	nil,                     // 26: fleet.service.v1.Spec.DetailsEntry
+	nil,                     // 27: fleet.service.v1.DetectResponse.DetailsEntry
+	(*v1.Facts)(nil),        // 28: fleet.host.v1.Facts
 }
 var file_fleet_service_v1_service_proto_depIdxs = []int32{
 	0,  // 0: fleet.service.v1.Spec.scope:type_name -> fleet.service.v1.Scope
-	0,  // 1: fleet.service.v1.DetectResponse.scopes:type_name -> fleet.service.v1.Scope
-	26, // 2: fleet.service.v1.RenderRequest.facts:type_name -> fleet.host.v1.Facts
-	2,  // 3: fleet.service.v1.RenderRequest.spec:type_name -> fleet.service.v1.Spec
-	6,  // 4: fleet.service.v1.RenderResponse.files:type_name -> fleet.service.v1.File
-	2,  // 5: fleet.service.v1.ReloadRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 6: fleet.service.v1.EnableRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 7: fleet.service.v1.StartRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 8: fleet.service.v1.StopRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 9: fleet.service.v1.RestartRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 10: fleet.service.v1.StatusRequest.spec:type_name -> fleet.service.v1.Spec
-	1,  // 11: fleet.service.v1.StatusResponse.state:type_name -> fleet.service.v1.State
-	2,  // 12: fleet.service.v1.LogsRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 13: fleet.service.v1.LingerRequest.spec:type_name -> fleet.service.v1.Spec
-	2,  // 14: fleet.service.v1.DisableRequest.spec:type_name -> fleet.service.v1.Spec
-	3,  // 15: fleet.service.v1.ServiceManagerService.Detect:input_type -> fleet.service.v1.DetectRequest
-	5,  // 16: fleet.service.v1.ServiceManagerService.Render:input_type -> fleet.service.v1.RenderRequest
-	8,  // 17: fleet.service.v1.ServiceManagerService.Reload:input_type -> fleet.service.v1.ReloadRequest
-	10, // 18: fleet.service.v1.ServiceManagerService.Enable:input_type -> fleet.service.v1.EnableRequest
-	12, // 19: fleet.service.v1.ServiceManagerService.Start:input_type -> fleet.service.v1.StartRequest
-	14, // 20: fleet.service.v1.ServiceManagerService.Stop:input_type -> fleet.service.v1.StopRequest
-	16, // 21: fleet.service.v1.ServiceManagerService.Restart:input_type -> fleet.service.v1.RestartRequest
-	18, // 22: fleet.service.v1.ServiceManagerService.Status:input_type -> fleet.service.v1.StatusRequest
-	20, // 23: fleet.service.v1.ServiceManagerService.Logs:input_type -> fleet.service.v1.LogsRequest
-	22, // 24: fleet.service.v1.ServiceManagerService.Linger:input_type -> fleet.service.v1.LingerRequest
-	24, // 25: fleet.service.v1.ServiceManagerService.Disable:input_type -> fleet.service.v1.DisableRequest
-	4,  // 26: fleet.service.v1.ServiceManagerService.Detect:output_type -> fleet.service.v1.DetectResponse
-	7,  // 27: fleet.service.v1.ServiceManagerService.Render:output_type -> fleet.service.v1.RenderResponse
-	9,  // 28: fleet.service.v1.ServiceManagerService.Reload:output_type -> fleet.service.v1.ReloadResponse
-	11, // 29: fleet.service.v1.ServiceManagerService.Enable:output_type -> fleet.service.v1.EnableResponse
-	13, // 30: fleet.service.v1.ServiceManagerService.Start:output_type -> fleet.service.v1.StartResponse
-	15, // 31: fleet.service.v1.ServiceManagerService.Stop:output_type -> fleet.service.v1.StopResponse
-	17, // 32: fleet.service.v1.ServiceManagerService.Restart:output_type -> fleet.service.v1.RestartResponse
-	19, // 33: fleet.service.v1.ServiceManagerService.Status:output_type -> fleet.service.v1.StatusResponse
-	21, // 34: fleet.service.v1.ServiceManagerService.Logs:output_type -> fleet.service.v1.LogsResponse
-	23, // 35: fleet.service.v1.ServiceManagerService.Linger:output_type -> fleet.service.v1.LingerResponse
-	25, // 36: fleet.service.v1.ServiceManagerService.Disable:output_type -> fleet.service.v1.DisableResponse
-	26, // [26:37] is the sub-list for method output_type
-	15, // [15:26] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	26, // 1: fleet.service.v1.Spec.details:type_name -> fleet.service.v1.Spec.DetailsEntry
+	0,  // 2: fleet.service.v1.DetectResponse.scopes:type_name -> fleet.service.v1.Scope
+	27, // 3: fleet.service.v1.DetectResponse.details:type_name -> fleet.service.v1.DetectResponse.DetailsEntry
+	28, // 4: fleet.service.v1.RenderRequest.facts:type_name -> fleet.host.v1.Facts
+	2,  // 5: fleet.service.v1.RenderRequest.spec:type_name -> fleet.service.v1.Spec
+	6,  // 6: fleet.service.v1.RenderResponse.files:type_name -> fleet.service.v1.File
+	2,  // 7: fleet.service.v1.ReloadRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 8: fleet.service.v1.EnableRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 9: fleet.service.v1.StartRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 10: fleet.service.v1.StopRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 11: fleet.service.v1.RestartRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 12: fleet.service.v1.StatusRequest.spec:type_name -> fleet.service.v1.Spec
+	1,  // 13: fleet.service.v1.StatusResponse.state:type_name -> fleet.service.v1.State
+	2,  // 14: fleet.service.v1.LogsRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 15: fleet.service.v1.LingerRequest.spec:type_name -> fleet.service.v1.Spec
+	2,  // 16: fleet.service.v1.DisableRequest.spec:type_name -> fleet.service.v1.Spec
+	3,  // 17: fleet.service.v1.ServiceManagerService.Detect:input_type -> fleet.service.v1.DetectRequest
+	5,  // 18: fleet.service.v1.ServiceManagerService.Render:input_type -> fleet.service.v1.RenderRequest
+	8,  // 19: fleet.service.v1.ServiceManagerService.Reload:input_type -> fleet.service.v1.ReloadRequest
+	10, // 20: fleet.service.v1.ServiceManagerService.Enable:input_type -> fleet.service.v1.EnableRequest
+	12, // 21: fleet.service.v1.ServiceManagerService.Start:input_type -> fleet.service.v1.StartRequest
+	14, // 22: fleet.service.v1.ServiceManagerService.Stop:input_type -> fleet.service.v1.StopRequest
+	16, // 23: fleet.service.v1.ServiceManagerService.Restart:input_type -> fleet.service.v1.RestartRequest
+	18, // 24: fleet.service.v1.ServiceManagerService.Status:input_type -> fleet.service.v1.StatusRequest
+	20, // 25: fleet.service.v1.ServiceManagerService.Logs:input_type -> fleet.service.v1.LogsRequest
+	22, // 26: fleet.service.v1.ServiceManagerService.Linger:input_type -> fleet.service.v1.LingerRequest
+	24, // 27: fleet.service.v1.ServiceManagerService.Disable:input_type -> fleet.service.v1.DisableRequest
+	4,  // 28: fleet.service.v1.ServiceManagerService.Detect:output_type -> fleet.service.v1.DetectResponse
+	7,  // 29: fleet.service.v1.ServiceManagerService.Render:output_type -> fleet.service.v1.RenderResponse
+	9,  // 30: fleet.service.v1.ServiceManagerService.Reload:output_type -> fleet.service.v1.ReloadResponse
+	11, // 31: fleet.service.v1.ServiceManagerService.Enable:output_type -> fleet.service.v1.EnableResponse
+	13, // 32: fleet.service.v1.ServiceManagerService.Start:output_type -> fleet.service.v1.StartResponse
+	15, // 33: fleet.service.v1.ServiceManagerService.Stop:output_type -> fleet.service.v1.StopResponse
+	17, // 34: fleet.service.v1.ServiceManagerService.Restart:output_type -> fleet.service.v1.RestartResponse
+	19, // 35: fleet.service.v1.ServiceManagerService.Status:output_type -> fleet.service.v1.StatusResponse
+	21, // 36: fleet.service.v1.ServiceManagerService.Logs:output_type -> fleet.service.v1.LogsResponse
+	23, // 37: fleet.service.v1.ServiceManagerService.Linger:output_type -> fleet.service.v1.LingerResponse
+	25, // 38: fleet.service.v1.ServiceManagerService.Disable:output_type -> fleet.service.v1.DisableResponse
+	28, // [28:39] is the sub-list for method output_type
+	17, // [17:28] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_fleet_service_v1_service_proto_init() }
@@ -1804,7 +1834,7 @@ func file_fleet_service_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fleet_service_v1_service_proto_rawDesc), len(file_fleet_service_v1_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,88 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"path"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// standIns replaces the guard and a session during the checks on a machine.
+type standIns struct {
+	spec sdk.Spec // the original spec
+}
+
+func (s standIns) file(name string) string { return path.Join(s.spec.DataDir, "conformance-"+name) }
+
+// wrapper starts one process as agentd starts a session, in a process group of its own, and then becomes the agent.
+const wrapper = `#!/bin/sh
+if [ ! -e "$0.pid" ]; then
+  if command -v setsid >/dev/null; then detach=setsid; else set -m; detach=; fi
+  $detach sleep 300 </dev/null >/dev/null 2>&1 &
+  echo $! >"$0.pid"
+fi
+exec "$@"
+`
+
+// wrapped returns the spec to register.
+func (s standIns) wrapped() sdk.Spec {
+	spec := s.spec
+	spec.Argv = append([]string{s.file("wrapper")}, spec.Argv...)
+	return spec
+}
+
+func (s standIns) files() []sdk.File {
+	const guard = `[ ! -O "$0" ] || echo "$1 own" >>"${0%/*}/conformance-guard"` + "\n"
+	return []sdk.File{
+		{Path: s.file("wrapper"), Mode: 0o700, Owner: s.spec.User, Content: []byte(wrapper)},
+		{Path: s.spec.GuardFile(), Mode: 0o600, Owner: s.spec.User, Content: []byte(guard)},
+	}
+}
+
+// checkGuard returns an error unless the guard ran before both starts so far.
+func (s standIns) checkGuard(ctx context.Context, h sdk.Host) error {
+	for { // a supervisor can report the service as running before its script has reached the guard
+		calls, _, _ := h.ReadFile(ctx, path.Join(path.Dir(s.spec.GuardFile()), "conformance-guard"), 0)
+		if strings.Count(string(calls), "starting own\n") >= 2 {
+			return nil
+		}
+		if !pause(ctx) {
+			return errors.New("the service must run `/bin/sh GUARDFILE starting` as Spec.User before each start, as sdk.StartScript does")
+		}
+	}
+}
+
+// awaitSession waits until the wrapper has started the stand-in for a session.
+func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
+	for {
+		if pid, _, _ := h.ReadFile(ctx, s.file("wrapper.pid"), 0); len(pid) > 0 {
+			return nil
+		}
+		if !pause(ctx) {
+			return errors.New("the status is running, but the service has not run Spec.Argv")
+		}
+	}
+}
+
+// pause waits between two polls. It returns false if ctx is done.
+func pause(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(100 * time.Millisecond):
+		return true
+	}
+}
+
+// stopSession returns an error if the stand-in for a session is no longer running.
+func (s standIns) stopSession(ctx context.Context, h sdk.Host) error {
+	const script = `pid=$(cat "$0") && state=$(cat "/proc/$pid/stat" 2>/dev/null || true) && case $state in *") Z "*) false ;; *) kill "$pid" ;; esac`
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", script, s.file("wrapper.pid")}})
+	if err == nil && r.Exit != 0 {
+		return errors.New("the restart killed a child process of the service; signal only the main process, or every session dies with the agent")
+	}
+	return err
+}
