@@ -172,7 +172,7 @@ func (a *Agent) orderRecipient() string {
 }
 
 // holdsOrders returns the code of a blocker that prevents orders from starting, or "" if orders can start. It prefers
-// a blocker that holds repair orders too.
+// the blocker that holds the most kinds of orders.
 func (a *Agent) holdsOrders() string {
 	if a.draining.Load() {
 		return wire.CodeDraining
@@ -180,7 +180,7 @@ func (a *Agent) holdsOrders() string {
 	if _, known := a.planeTime(); !known {
 		return wire.CodeClockSkew
 	}
-	holds := ""
+	holds, vendorHolds := "", ""
 	blockers, probed := a.probes.Blockers()
 	if !probed {
 		holds = wire.OrderNotProbed
@@ -192,12 +192,16 @@ func (a *Agent) holdsOrders() string {
 		if !wire.YieldsToRepair(b.Code) {
 			return b.Code
 		}
-		holds = cmp.Or(holds, b.Code)
+		if wire.IsVendorCode(b.Code) {
+			vendorHolds = cmp.Or(vendorHolds, b.Code)
+		} else {
+			holds = cmp.Or(holds, b.Code)
+		}
 	}
 	if a.AwaitsGroups(context.Background(), false) {
 		return "groups_changed"
 	}
-	return holds
+	return cmp.Or(holds, vendorHolds)
 }
 
 // PickUpOrders implements api.Agent.

@@ -106,6 +106,23 @@ func TestRepairOverridesOnlySomeBlockers(t *testing.T) {
 	}
 }
 
+func TestVendorBlockerLetsRepairsAndUpkeepPass(t *testing.T) {
+	upkeep := func(o *wire.Order) { o.Argv = []wire.Exact{"/bin/sh", "-c", ":", wire.UpkeepName} }
+	for _, c := range []struct {
+		name   string
+		kind   func(*wire.Order)
+		starts bool
+	}{{"ordinary", ordinary, false}, {"repair", repair, true}, {"upkeep", upkeep, true}} {
+		onBench(t, func(b bench) {
+			b.r.Holds = func() string { return "acme.license" }
+			b.hand("a", c.kind)
+			if started := b.sessionOf("a") != nil; started != c.starts {
+				t.Errorf("%s: started is %t", c.name, started)
+			}
+		})
+	}
+}
+
 func TestMachineAsksAgainWhenBlockerIsGone(t *testing.T) {
 	onBench(t, func(b bench) {
 		code := "disk_floor"

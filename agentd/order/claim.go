@@ -62,15 +62,16 @@ func (r *Runner) busy() busy {
 
 // holds returns why an ordinary order cannot start now, or "".
 func (r *Runner) holds(b busy) string {
-	switch code := r.Holds(); {
-	case code != "":
+	code := r.Holds()
+	switch {
+	case code != "" && !wire.IsVendorCode(code):
 		return code
 	case b.alone:
 		return wire.CodeOrderAlone
 	case b.orders-b.repairs >= maxRunning:
 		return wire.CodeBusy
 	}
-	return ""
+	return code
 }
 
 // mayClaim reports whether the machine has a reason to ask the plane for an order. A machine that cannot start
@@ -89,6 +90,8 @@ func (r *Runner) mayClaim() bool {
 	switch holds := r.holds(r.busy()); {
 	case holds == "":
 		return true
+	case wire.IsVendorCode(holds):
+		return wanted || holds != told
 	case oldPlane, holds == wire.OrderNotProbed && time.Since(r.began) < probesTake:
 		return false
 	default:
@@ -109,9 +112,14 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		Have:    b.have,
 		Busy:    slices.Sorted(maps.Keys(b.workspaces)),
 		Idle:    b.orders == 0 && r.Sessions.Idle(),
-		Holds:   r.holds(b),
 		Stopped: r.takeReceipts(),
 		Recalls: true,
+	}
+	holds := r.holds(b)
+	if wire.IsVendorCode(holds) {
+		request.VendorHolds = holds
+	} else {
+		request.Holds = holds
 	}
 	shift, _ := r.dayShift()
 	request.DayShiftS = int32(shift / time.Second)
@@ -127,7 +135,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	}
 	r.mu.Lock()
 	r.askAt = time.Now().Add(askAfter(offer))
-	r.toldHolds = request.Holds
+	r.toldHolds = holds
 	r.toldShift = shift
 	r.deafPlane.Heard(offer.Batches)
 	r.mu.Unlock()
@@ -193,7 +201,12 @@ func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 // blocked returns a NotStarted error if a blocker holds this order.
 func (r *Runner) blocked(o *wire.Order) error {
 	code := r.Holds()
-	if code == "" || o.Meeting != nil || o.Repair && wire.YieldsToRepair(code) {
+	switch {
+	case code == "", o.Meeting != nil:
+		return nil
+	case o.Repair && wire.YieldsToRepair(code):
+		return nil
+	case o.IsUpkeep() && wire.IsVendorCode(code):
 		return nil
 	}
 	return waits(code)

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -23,8 +24,8 @@ type Claim struct {
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
 	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped, Recalls: c.Recalls, DayShiftS: c.DayShiftS}
-	if c.Holds != "" {
-		out.Holds = machine.Code(c.Holds)
+	if holds := cmp.Or(c.Holds, c.VendorHolds); holds != "" {
+		out.Holds = machine.Code(holds)
 	}
 	for _, workspaceDigest := range c.Busy {
 		out.Busy = append(out.Busy, digestOf(workspaceDigest))
@@ -40,7 +41,15 @@ func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Terms) }
 
 // holdsBack reports whether a machine's reason for starting no orders applies to an order with these terms.
 func holdsBack(reason string, t Terms) bool {
-	return reason != "" && !t.Meeting && !(t.Repair && wire.YieldsToRepair(reason))
+	switch {
+	case reason == "", t.Meeting:
+		return false
+	case t.Repair:
+		return !wire.YieldsToRepair(reason)
+	case wire.IsUpkeepKind(t.Kind):
+		return !wire.IsVendorCode(reason)
+	}
+	return true
 }
 
 // Expired reports whether the order is waiting and can no longer be handed out.
@@ -80,6 +89,7 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that runs in turn starts only if no order is before it and none runs.
 //   - An order that repairs waits for no other order, and holds none back. A meeting is such an order, and no blocker
 //     holds it either.
+//   - An order that a vendor's blocker holds lets maintenance of the agent go first.
 //   - An order whose time has not come holds none back, except as in keepFirstSequence. Neither does one
 //     that waits for a later version (see Arrange).
 func Next(queue []Entry, c Claim, now time.Time) int {
@@ -113,7 +123,8 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			if !mustWait && (!behind || e.Terms.Repair) {
 				return i
 			}
-			if e.inLine(now) {
+			yieldsTurn := c.Refuses(e) && wire.IsVendorCode(c.Holds)
+			if e.inLine(now) && !yieldsTurn {
 				busy[e.WorkspaceDigest] = true
 				turnTaken = true
 			}

@@ -18,6 +18,9 @@ func ruledQueue(list string) []Entry {
 		e.WorkspaceDigest = Digest{} // queue takes each unknown word for a workspace
 		e.Terms.InTurn = slices.Contains(words, "turn")
 		e.Terms.Repair = slices.Contains(words, "repair")
+		if slices.Contains(words, "update") {
+			e.Terms.Kind = wire.KindUpdate
+		}
 		e.Small = slices.Contains(words, "small")
 		e.Lively = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
@@ -48,6 +51,11 @@ func TestNextFollowsTurnsRepairsAndPacing(t *testing.T) {
 		queue, holds string
 		want         int
 	}{
+		{"plain,turn", "acme.license", -1},
+		{"turn,repair", "acme.license", 1},
+		{"turn,turn update", "acme.license", 1},
+		{"claimed,turn update", "acme.license", -1},
+		{"turn,turn update", "disk_floor", -1},
 		{"paced,plain", "", 1},
 		{"paced,turn", "", -1},
 		{"back,turn", "", -1},

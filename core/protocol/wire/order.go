@@ -214,3 +214,12 @@ func NewOrderID() string {
 	rand.Read(b[:]) // never fails: crypto/rand ends the program instead
 	return "o_" + idEncoding.EncodeToString(b[:])
 }
+
+// UpkeepName is $0 of the shell script in each order with which fleet maintains the agent itself.
+const UpkeepName = "agentd"
+
+// IsUpkeep reports whether the order maintains the agent itself, such as an update or a change of signers. Any signer can
+// make an order look like this, so it must not decide rights.
+func (o *Order) IsUpkeep() bool {
+	return len(o.Argv) > 3 && o.Argv[0] == "/bin/sh" && o.Argv[3] == UpkeepName
+}

@@ -1,6 +1,9 @@
 package wire
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // The plane's HTTP paths for orders.
 const (
@@ -152,8 +155,12 @@ func HoldsOrders(code string) bool {
 	case CodeDraining, "disk_floor", "memory_floor", CodeClockSkew, "session_unusable", "groups_changed":
 		return true
 	}
-	return false
+	return IsVendorCode(code)
 }
+
+// IsVendorCode reports whether a blocker comes from a vendor's probe. Only those codes contain a dot. Such a blocker
+// holds neither repairs nor maintenance of the agent, which may be the only way to replace a faulty probe.
+func IsVendorCode(code string) bool { return strings.Contains(code, ".") }
 
 // YieldsToRepair reports whether an order with Order.Repair starts in spite of this reason for waiting.
 func YieldsToRepair(code string) bool {
@@ -161,7 +168,7 @@ func YieldsToRepair(code string) bool {
 	case "disk_floor", "memory_floor", "groups_changed", OrderNotProbed, CodeBusy, CodeOrderAlone:
 		return true
 	}
-	return false
+	return IsVendorCode(code)
 }
 
 // CodeTooManyOrders means that the plane refused a new order with status 409, because too many
@@ -315,6 +322,9 @@ type OrderClaim struct {
 	// Holds is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
 	// orders, and hands out only an order with Order.Repair, if YieldsToRepair allows that.
 	Holds string `json:"holds,omitempty"`
+	// VendorHolds takes the place of Holds if the reason IsVendorCode. It is a separate field because a released plane would
+	// hold repairs for an unknown code. Such a plane ignores it, and the machine gives back what it cannot start.
+	VendorHolds string `json:"vendor_holds,omitempty"`
 	// Stopped acknowledges the stops of the previous OrderOffer.
 	Stopped []StopReceipt `json:"stopped,omitempty"`
 	// Recalls is true if the agent answers OrderOffer.Recalls.

@@ -198,6 +198,11 @@ const (
 	KindMeeting = "meeting"
 )
 
+// IsUpkeepKind reports whether the orders of a batch of this kind maintain the agent itself. See Order.IsUpkeep.
+func IsUpkeepKind(kind string) bool {
+	return kind == KindUpdate || kind == KindSigners || kind == KindUpkeep
+}
+
 // BatchAbout says what a batch is for, so that people can tell batches apart. No machine gets it.
 type BatchAbout struct {
 	Kind string `json:"kind"`
