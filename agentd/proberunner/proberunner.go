@@ -100,7 +100,7 @@ func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) e
 	c := plugin.ForMachine(exe, runBase)
 	c.Version = version
 	c.KeepDir = filepath.Join(o.data, plugin.KeptDirName)
-	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Warn, Output: stderr})
+	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Info, Output: stderr, DisableTime: true})
 	doc, err := Findings(ctx, c, builtIn, &localhost.Host{F: facts}, o.each)
 	if err != nil {
 		return err

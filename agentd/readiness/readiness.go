@@ -45,6 +45,8 @@ const (
 	numbersFor = 30 * time.Minute
 	deadline   = time.Minute
 	maxOutput  = 1 << 20
+	// maxProbeLog limits what one run of the probes adds to the agent's log, in bytes.
+	maxProbeLog = 16 << 10
 )
 
 // Keeper holds the current blockers.
@@ -64,6 +66,7 @@ type Keeper struct {
 	soon      chan struct{}
 	looking   sync.Mutex
 	numbersAt time.Time // when byProbe was last replaced; used only by Run's goroutine
+	logged    string    // the last output that logOutput logged, without its numbers; likewise
 
 	mu       sync.Mutex
 	probed   bool // the probes have run at least once, with or without success
@@ -298,9 +301,10 @@ func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
 	cmd.Dir = "/"
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 5 * time.Second
-	out, errOut := &limitedBuffer{max: maxOutput}, &limitedBuffer{max: 4 << 10}
+	out, errOut := &limitedBuffer{max: maxOutput}, &limitedBuffer{max: maxProbeLog}
 	cmd.Stdout, cmd.Stderr = out, errOut
 	err := oom.Run(cmd)
+	k.logOutput(errOut.Bytes())
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("agentd-probes took longer than %v", deadline)
@@ -310,6 +314,22 @@ func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
 		return nil, fmt.Errorf("agentd-probes: %w: %s", err, lastLine(errOut.Bytes()))
 	}
 	return parse(out.Bytes())
+}
+
+// hexOrDecimal matches the times, addresses and IDs in which the output of two runs differs.
+func hexOrDecimal(r rune) bool { return unicode.Is(unicode.ASCII_Hex_Digit, r) }
+
+// logOutput copies the probes' log lines and panic stacks to the agent's log. A failing probe is retried every few
+// seconds, so output that only repeats the previous run is left out.
+func (k *Keeper) logOutput(output []byte) {
+	shape := strings.Join(strings.FieldsFunc(string(output), hexOrDecimal), "")
+	if shape == k.logged {
+		return
+	}
+	k.logged = shape
+	for line := range strings.Lines(string(output)) {
+		k.Log.Info(strings.TrimSpace(line))
+	}
 }
 
 func parse(b []byte) (*wire.Findings, error) {

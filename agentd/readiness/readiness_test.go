@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -66,6 +67,17 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 	k.probe(t.Context())
 	if s, _ := k.Snapshot(); s == nil || len(s.Blockers) != 0 || *changed != 1 {
 		t.Fatalf("%+v, %d changes", s, *changed)
+	}
+}
+
+func TestOutputOfProbesIsLoggedOnce(t *testing.T) {
+	k, _, _ := keeper(t, `echo "panic: a bug at 0x$$" >&2; `+clean)
+	var log strings.Builder
+	k.Log = hclog.New(&hclog.LoggerOptions{Output: &log})
+	k.probe(t.Context())
+	k.probe(t.Context())
+	if n := strings.Count(log.String(), "panic: a bug"); n != 1 {
+		t.Errorf("logged %d times: %s", n, log.String())
 	}
 }
 

@@ -6,11 +6,13 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -40,7 +42,7 @@ func (b Build) Plugin() wire.MachinePlugin {
 }
 
 // BuildsFor returns the installed plugins of vendors for machines of a platform. leftOut has one sentence for each plugin
-// that is meant for these machines and cannot go there.
+// or newer version that is meant for these machines and does not go there.
 func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []string, err error) {
 	found, _, err := c.Discover()
 	if err != nil {
@@ -51,6 +53,10 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 		e := f.Entry
 		if f.Own || f.Kind == sdk.KindTransport || e.File == "" || f.State == StateShadowed || !e.Description.ActsOn(goos, goarch) {
 			continue
+		}
+		if newer := newerShadowed(found, f); newer != nil {
+			leftOut = append(leftOut, fmt.Sprintf("%s (version %s) hides the newer version %s in %s; to use that one, run: fleet plugin rm %s-%s",
+				f.Path, e.Description.Version, newer.Entry.Description.Version, filepath.Dir(newer.Path), f.Kind, f.Name))
 		}
 		b := Build{Path: f.Path, Entry: lock.Entry{File: e.File, SHA256: e.SHA256, Description: e.Description}}
 		if platform != ownPlatform {
@@ -67,6 +73,17 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 		}
 	}
 	return builds, leftOut, nil
+}
+
+// newerShadowed returns a newer version of the plugin that f takes precedence over, or nil.
+func newerShadowed(found []Found, f Found) *Found {
+	for i, other := range found {
+		hidden := other.State == StateShadowed && other.Kind == f.Kind && other.Name == f.Name
+		if hidden && artifact.NewerPlugin(other.Entry.Description.Version, f.Entry.Description.Version) {
+			return &found[i]
+		}
+	}
+	return nil
 }
 
 // ReadBuild returns the program, if it has the hash that was recorded when it was installed.

@@ -1,8 +1,10 @@
 package plugin_test
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
@@ -67,4 +69,26 @@ func FuzzTwoBuildsForOnePlatformAreRefused(f *testing.F) {
 			t.Errorf("got %v", err)
 		}
 	})
+}
+
+func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
+	for _, c := range []struct {
+		packaged string
+		warns    bool
+	}{{"1.1.0", true}, {"1.0.0", false}, {"0.9.0", false}} {
+		catalog, _ := home(t)
+		system := plugin.ForSystem("/", t.TempDir())
+		for _, into := range []*plugin.Catalog{catalog, system} {
+			if _, err := into.Install(t.Context(), filepath.Join(built, "fleet-probe-acme")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		locked, _ := os.ReadFile(system.PersonLock)
+		os.WriteFile(system.PersonLock, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
+		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
+		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)
+		if runtime.GOOS == "linux" && (err != nil || len(builds) != 1 || (len(warnings) == 1) != c.warns) {
+			t.Errorf("%s: %v, %q, %v", c.packaged, builds, warnings, err)
+		}
+	}
 }

@@ -41,8 +41,8 @@ func HideSecrets(getenv func(string) string) func(string) string {
 // contentOf returns the file that a variable contains.
 func contentOf(variable, value string) ([]byte, error) {
 	if value == command.Withheld {
-		return nil, fault.Usagef("fleet does not pass the content of %s to the programs that it starts", variable).
-			WithSteps(remedy.Fix("set the variable to the path of a file"))
+		return nil, fault.Usagef("%s held a secret, and fleet never passes secrets to subcommands or other programs in the environment", variable).
+			WithHint(`pass the path of a file instead: f=$(mktemp); printf '%%s\n' "$%[1]s" >"$f"; export %[1]s="$f"`, variable)
 	}
 	text, err := base64.StdEncoding.DecodeString(strings.TrimSpace(value))
 	if err != nil {
