@@ -48,20 +48,26 @@ fi
 if [ "$1" = check ] && command -v micromamba >/dev/null; then install_conda actionlint actionlint actionlint; fi
 if ! command -v apt-get >/dev/null; then exit 0; fi
 
-# OpenRC is only unpacked, because its packages would replace this computer's init scripts. Only hosts of the lab run it.
-openrc=${0%/*}/../.cache/openrc
-if [ $root = yes ] && { [ "$1" = test ] || [ "$1" = check ]; } && [ ! -d "$openrc" ]; then
-  echo "Unpacking OpenRC in .cache/openrc (FLEET_SETUP=no prevents this)" >&2
-  rm -rf "$openrc.new"
-  mkdir -p "$openrc.new"
+# These service managers are only unpacked, because their packages would change how this computer boots. Only hosts of the lab run them.
+unpack() { # NAME PACKAGE...
+  name=$1 dir=${0%/*}/../.cache/$1
+  shift
+  if [ -d "$dir" ]; then return; fi
+  echo "Unpacking $name in .cache/$name (FLEET_SETUP=no prevents this)" >&2
+  rm -rf "$dir.new"
+  mkdir -p "$dir.new"
   (
-    cd "$openrc.new" || exit
-    download() { apt-get -qq download openrc librc1 libeinfo1 2>/dev/null; }
-    download || { apt-get -qq update && download; } || exit
+    cd "$dir.new" || exit
+    download() { apt-get -qq download "$@" 2>/dev/null; }
+    download "$@" || { apt-get -qq update && download "$@"; } || exit
     for deb in ./*.deb; do dpkg-deb -x "$deb" root || exit; done
-    mv root ../openrc
-  ) </dev/null || echo "cannot unpack OpenRC; its test is skipped" >&2
-  rm -rf "$openrc.new"
+    mv root "../$name"
+  ) </dev/null || echo "cannot unpack $name; its tests are skipped" >&2
+  rm -rf "$dir.new"
+}
+if [ $root = yes ] && { [ "$1" = test ] || [ "$1" = check ]; }; then
+  unpack openrc openrc librc1 libeinfo1
+  unpack runit runit
 fi
 
 missing=''

@@ -178,6 +178,7 @@ var ErrHandoff = errors.New("restart")
 
 // Run runs the agent until an explicit stop, a restart, an update or a signal (R29).
 func (a *Agent) Run(ctx context.Context) (err error) {
+	restartedInPlace := a.Sockets != nil && a.Sockets.String() != "" // by a user's restart or update, not by the service manager
 	pings, stopHeartbeat := a.startHeartbeat()
 	defer stopHeartbeat()
 	unlock, err := a.lock(ctx)
@@ -217,7 +218,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx, tried) })
 	wg.Go(func() { a.uploads.Run(rctx) })
-	wg.Go(func() { a.keepGuard(rctx) })
+	wg.Go(func() { a.keepGuard(rctx, restartedInPlace) })
 	defer func() {
 		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
 		cancel()
@@ -432,6 +433,9 @@ func (a *Agent) findings() []wire.Blocker {
 		out = append(out, *b)
 	}
 	if b := a.returnBlocker(); b != nil {
+		out = append(out, *b)
+	}
+	if b := a.serviceBlocker(); b != nil {
 		out = append(out, *b)
 	}
 	if b := a.journalBlocker(); b != nil {

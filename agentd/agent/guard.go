@@ -4,14 +4,17 @@ import (
 	"cmp"
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
-	"fleet.example/fleet/agentd/compat"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/crashguard"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -19,9 +22,9 @@ import (
 // trialPoll is how often a version on trial looks whether it has become current.
 const trialPoll = 2 * time.Second
 
-// keepGuard repairs the guard's script, and adds the guard to a service that was started without it. A version on trial
-// changes nothing.
-func (a *Agent) keepGuard(ctx context.Context) {
+// keepGuard repairs the guard's script, and applies this version's service files if nobody has, as after an update by a
+// released installer or a return by the guard. A version on trial changes nothing.
+func (a *Agent) keepGuard(ctx context.Context, retry bool) {
 	installed := filepath.Base(filepath.Dir(a.programs)) == agentpath.VersionsDir
 	if a.record.Manager == "" || !installed {
 		return
@@ -37,14 +40,26 @@ func (a *Agent) keepGuard(ctx context.Context) {
 		a.Log.Warn("cannot write the guard's script", "error", err)
 		return
 	}
-	needsRoot := a.record.Scope == agentpath.System && os.Geteuid() != 0
-	if crashguard.Active(a.Dirs.Data) || needsRoot || !crashguard.RunBy(a.record.Manager) {
+	if !servicestate.Pending(a.Dirs.Data, filepath.Base(a.programs), retry) {
 		return
 	}
-	err := compat.AddGuard(ctx, filepath.Join(a.programs, artifact.Plugins), a.Dirs.Data, a.Dirs.Runtime, a.Account.Environ(a.Getenv))
-	if err != nil && ctx.Err() == nil {
-		a.Log.Warn("cannot add the guard to the service; fleet install adds it", "error", err)
+	// The step restarts this process, so it must not be its child. It logs its own result.
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", `"$@" &`, "sh", filepath.Join(a.programs, artifact.Plugins), "service",
+		"--data", a.Dirs.Data, "--runtime", a.Dirs.Runtime, "--retry="+strconv.FormatBool(retry), "catch-up")
+	cmd.Env = a.Account.Environ(a.Getenv)
+	cmd.Dir = "/"
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Run(); err != nil && ctx.Err() == nil {
+		a.Log.Warn("cannot update the service files; fleet update does that", "error", err)
 	}
+}
+
+// serviceBlocker returns a warning if the service files are not those of this version.
+func (a *Agent) serviceBlocker() *wire.Blocker {
+	if state := servicestate.Read(a.Dirs.Data); state.Version == filepath.Base(a.programs) {
+		return state.Outdated
+	}
+	return nil
 }
 
 // isCurrent reports whether this process runs the version that the link `current` names.

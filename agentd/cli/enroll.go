@@ -222,6 +222,9 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.settleVersion(ctx, bundle); err != nil {
 		return err
 	}
+	if err := e.switchManager(ctx); err != nil {
+		return err
+	}
 	return e.printResult()
 }
 

@@ -138,3 +138,20 @@ func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 	e.doc.UpdatedTo = b.Version()
 	return nil
 }
+
+// switchManager moves an installed agent to the service manager that --service-manager names.
+func (e *enrolling) switchManager(ctx context.Context) error {
+	want := e.opts.serviceManager
+	if want == "" || want == "auto" || want == e.doc.Manager {
+		return nil
+	}
+	change := func() error {
+		_, err := maintainFrom(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
+		return err
+	}
+	if err := e.lock.lend(ctx, change, func() {}); err != nil {
+		return err
+	}
+	e.doc.Manager = want
+	return nil
+}

@@ -5,13 +5,7 @@
 // program that lacks it.
 package compat
 
-import (
-	"context"
-	"fmt"
-	"os/exec"
-	"syscall"
-	"time"
-)
+import "time"
 
 // Job is a session that has been told to end.
 type Job struct {
@@ -33,25 +27,6 @@ func FinishStop(job Job, deadline time.Time) {
 			killed = job.Signal("KILL")
 		}
 	}
-}
-
-// refreshTimeout limits the rewriting of the service files, including the wait for an update to end.
-const refreshTimeout = 5 * time.Minute
-
-// AddGuard lets the installer, the program at `plugins`, add the guard to the service of an installation.
-//
-// It serves fleet and the agents of d764ad5 and 1edeeb83, which install a version but leave the service files as they are.
-func AddGuard(ctx context.Context, plugins, data, runtime string, env []string) error {
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, plugins, "maintain", "--data", data, "--runtime", runtime, "refresh")
-	cmd.Env = env
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = 2 * time.Second
-	if out, err := cmd.Output(); err != nil {
-		return fmt.Errorf("%w: %.512s", err, out)
-	}
-	return nil
 }
 
 // DeafPlane remembers that the plane ignores wire.OrderClaim.Holds. A machine that cannot start orders must not ask

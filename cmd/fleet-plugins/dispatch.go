@@ -8,13 +8,16 @@ import (
 	"os"
 	"path/filepath"
 
+	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/meeting"
 	"fleet.example/fleet/agentd/proberunner"
 	"fleet.example/fleet/core/depot/patch"
 	"fleet.example/fleet/core/install/maintain"
 	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/probe/host"
 	"fleet.example/fleet/plugins/sdk"
@@ -41,6 +44,12 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 		if manager := firstparty.ImageManager(args[2]); manager != nil {
 			return osservice.ImageMain(manager, stderr)
 		}
+	}
+	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.JoinVerb {
+		return osservice.JoinMain(args[2:], version, stderr)
+	}
+	if name == firstparty.Program && len(args) > 1 && args[1] == steps.ServiceVerb {
+		return maintain.ServiceMain(args[2:], version, agentLog, stdout, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
@@ -75,6 +84,8 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	return 0
 }
+
+func agentLog(data string) io.Writer { return logfile.Open(filepath.Join(data, agentpath.LogFile)) }
 
 // list prints one description per line.
 func list(w io.Writer, plugins []sdk.Plugin) error {

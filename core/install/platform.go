@@ -163,10 +163,11 @@ func (op *installer) chooseService(ctx context.Context) (err error) {
 	if inst.Record != nil {
 		return nil
 	}
-	if err := checkSystemFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs); err != nil {
+	details := inst.AgentService().Spec.Details
+	if err := checkSystemFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs, details); err != nil {
 		return err
 	}
-	return checkServiceFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs)
+	return checkServiceFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs, details)
 }
 
 // createAndLock creates the data directory, locks it and reads its state. It does not wait for the lock.

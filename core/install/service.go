@@ -29,6 +29,10 @@ func (op *installer) service(ctx context.Context) (bool, string, error) {
 // registerAndStart registers agentd and starts it, unless a person stopped it.
 func (op *installer) registerAndStart(ctx context.Context) (bool, string, error) {
 	inst := op.inst
+	replaced, err := op.replaceServiceFiles(ctx)
+	if err != nil {
+		return false, "", err
+	}
 	s := inst.AgentService()
 	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
@@ -37,7 +41,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	if op.env.ExplainSudo != nil {
 		s.LingerAsRoot = op.lingerAsRoot
 	}
-	reg, err := s.Register(ctx)
+	reg, err := s.Register(ctx, op.version, inst.Record)
 	if err != nil {
 		return false, "", err
 	}
@@ -90,7 +94,35 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	if err := s.AwaitRunning(ctx); err != nil {
 		return false, "", err
 	}
-	return running && !reg.Changed && !stale, detail, nil
+	changed := replaced || reg.Changed
+	return running && !changed && !stale, detail, nil
+}
+
+// replaceServiceFiles runs the service step if a registered service gets other files or another service manager.
+func (op *installer) replaceServiceFiles(ctx context.Context) (replaced bool, err error) {
+	inst := op.inst
+	if inst.Record == nil {
+		return false, nil
+	}
+	if name := inst.ManagerName(); name != inst.Record.Manager {
+		if err := inst.SwitchManager(ctx, op.version, name); err != nil {
+			return false, err
+		}
+		return true, inst.ChooseManager(ctx, "")
+	}
+	s := inst.AgentService()
+	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil || !s.IsRegisteredAs(inst.Record) {
+		return false, err
+	}
+	if differ, err := s.FilesDiffer(ctx); err != nil || (!differ && !s.State.Unproven) {
+		return false, err
+	}
+	outcome, err := inst.ApplyService(ctx, steps.ServiceRequest{Version: op.version}, "")
+	if err != nil {
+		return false, err
+	}
+	inst.StopManager() // and read again what the step has recorded
+	return outcome.Applied, inst.ChooseManager(ctx, "")
 }
 
 // startTrial makes the running agent try the new version. If work has just started on the machine, the former

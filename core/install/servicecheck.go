@@ -36,12 +36,14 @@ done`
 
 // checkServiceFiles returns an error if the account cannot write the user-scope service files. It changes
 // nothing, so it can run before the host key is confirmed (R2).
-func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs) error {
+func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err
 	}
-	rendered, err := m.Render(ctx, facts, osservice.Spec(dirs, agentpath.User, facts.User))
+	spec := osservice.Spec(dirs, agentpath.User, facts.User)
+	spec.Details = details
+	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
 		return err
 	}

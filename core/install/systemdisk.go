@@ -49,12 +49,14 @@ func checkSystemDisk(f *hostshell.Facts) error {
 
 // checkSystemFiles returns an error if root cannot write the system-scope service files. It changes nothing,
 // so it may run before the host key is confirmed (R2).
-func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs) error {
+func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err
 	}
-	rendered, err := m.Render(ctx, facts, osservice.Spec(dirs, agentpath.System, facts.User))
+	spec := osservice.Spec(dirs, agentpath.System, facts.User)
+	spec.Details = details
+	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
 		return err
 	}

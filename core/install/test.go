@@ -230,9 +230,9 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 			why = append(why, name+": "+osservice.Unusable(d, scope))
 		default:
 			if d.Score > best {
-				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs)
+				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs, d.Details)
 				if unwritable == nil {
-					unwritable = checkSystemFiles(ctx, conn, h, m, dirs)
+					unwritable = checkSystemFiles(ctx, conn, h, m, dirs, d.Details)
 				}
 			}
 			t.add("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")

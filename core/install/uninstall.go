@@ -58,7 +58,10 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := op.progress.Step(ctx, "service", op.inst.Unregister); err != nil {
+	unregister := func(ctx context.Context) (bool, string, error) {
+		return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
+	}
+	if err := op.progress.Step(ctx, "service", unregister); err != nil {
 		return err
 	}
 	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {

@@ -113,7 +113,7 @@ func (op *hostUninstaller) work(ctx context.Context) (bool, string, error) {
 }
 
 func (op *hostUninstaller) service(ctx context.Context) (bool, string, error) {
-	return op.inst.Unregister(ctx)
+	return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
 }
 
 func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, error) {

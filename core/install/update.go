@@ -42,10 +42,7 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 	if changed {
 		err = m.recordVersion(ctx, art.ID)
 	}
-	if err != nil {
-		return doc, err
-	}
-	return doc, m.inst.GuardAfterUpdate(ctx)
+	return doc, err
 }
 
 // ErrNothing means that there is no newer version for the machine.

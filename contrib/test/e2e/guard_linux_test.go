@@ -33,6 +33,7 @@ func TestFailingVersionIsLeft(t *testing.T) { // R4, R29
 	t.Log("the released fleet updates, and the new agent adds the guard")
 	before.with(good, func() { before.must("fleet", "update", "box") })
 	box.awaitUnit("ExecStartPre", func(value string) bool { return strings.Contains(value, "/guard") })
+	now.nothing(h, "dana", "ls "+dataGlob+"/service-change.json 2>/dev/null; pgrep -u dana -a fleet-plugins")
 	box.crashUntil(oldest)
 
 	t.Log("the released agent satisfies the watchdog")

@@ -25,6 +25,8 @@ init_link=/etc/runlevels/default/fleet-join
 # These files keep the agent's service from starting before the machine has joined.
 unit_wait=/etc/systemd/system/fleet-agent@root.service.d/fleet-join.conf
 init_wait=/etc/conf.d/fleet-agent-root
+# With a vendor's service manager, this latch keeps the service from starting before the next boot.
+vendor_wait=/run/fleet-join/latch
 
 say() { printf 'fleet-join: %s\n' "$1" >&2; }
 fail() {
@@ -136,6 +138,26 @@ END
   ln -sf "$init" "$init_link"
 }
 
+# named_manager prints the value of --service-manager.
+named_manager() {
+  with_flags "$from/flags" printf '%s ' | sed -n 's/.*--service-manager[= ]\([a-z0-9-]*\) .*/\1/p'
+}
+
+# vendor_service ACTION DIRECTORY manages this service with the vendor's plugin in a directory.
+vendor_service() {
+  "$2/fleet-plugins" join-service "$1" "$(cat "$home/manager")" "$2" "$home"
+}
+
+# add_vendor sets the latch only if a boot removes it. Some service managers start a service as soon as it is enabled.
+add_vendor() {
+  echo "$manager" >"$home/manager"
+  if [ ! -e "$home/admission" ] && grep -qs ' /run tmpfs ' /proc/mounts; then
+    mkdir -p "${vendor_wait%/*}"
+    : >"$vendor_wait"
+  fi
+  vendor_service add "$home" || fail 1 "cannot register the service fleet-join with $manager"
+}
+
 # add_agent_service writes and enables the agent's service for the service manager $1.
 add_agent_service() {
   [ ! -e "$data/service.json" ] || return 0
@@ -167,6 +189,7 @@ install_service() {
   bundle=$(readlink -f "$1")
   shift
   [ "$(id -u)" = 0 ] || fail 9 "--at-boot needs root"
+  read_flags "$@"
   if command -v systemctl >/dev/null; then
     add=add_unit
     manager=systemd
@@ -174,9 +197,11 @@ install_service() {
     add=add_init
     manager=openrc
   else
-    fail 9 "--at-boot needs systemd or OpenRC"
+    add=add_vendor
+    manager=$(named_manager)
+    [ -f "$from/fleet-service-$manager" ] ||
+      fail 9 "--at-boot needs systemd or OpenRC, or --service-manager with the name of a plugin in this bundle"
   fi
-  read_flags "$@"
   "$from/agentd" enroll --image - --help >/dev/null 2>&1 || fail 9 "this agentd is too old for --at-boot; write the bundle with a newer artifact"
   with_flags "$from/flags" "$from/agentd" enroll --help >/dev/null
   [ -e "$from/admission" ] || [ ! -e "$data/installation" ] ||
@@ -205,7 +230,10 @@ install_service() {
 
 # start_service starts the service if the service manager runs, as it does under cloud-init.
 start_service() {
-  if [ -d /run/systemd/system ]; then
+  if [ -e "$home/manager" ]; then
+    rm -f "$vendor_wait"
+    vendor_service start "$home" 2>/dev/null || say "cannot start the service now; it starts at the next boot"
+  elif [ -d /run/systemd/system ]; then
     systemctl daemon-reload
     systemctl restart --no-block fleet-join.service
   elif [ -e /run/openrc/softlevel ]; then
@@ -391,13 +419,23 @@ remove_service() {
   done
   for file in "$home"/* "$home"/.[!.]*; do
     case ${file##*/} in
-    firstboot.sh | joined) ;;
+    firstboot.sh | joined | manager) ;;
     *) [ -d "$file" ] || rm -f "$file" ;;
     esac
   done
   sync
-  remove_system_files 2>/dev/null || true # /etc can be read-only
-  rm -f "$home/firstboot.sh" "$home/joined"
+  if [ -e "$home/manager" ]; then
+    # The removal stops this script, so it runs in a child. If /etc is read-only, wait, or the service would be restarted.
+    (vendor_service remove "$data/current" && remove_home) &
+    wait $! || while sleep 3600; do :; done
+  else
+    remove_system_files 2>/dev/null || true # /etc can be read-only
+    remove_home
+  fi
+}
+
+remove_home() {
+  rm -f "$home/firstboot.sh" "$home/joined" "$home/manager"
   rmdir "$home" || true
   sync
 }

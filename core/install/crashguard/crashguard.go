@@ -44,12 +44,6 @@ const (
 	ReturnLink = "guard.return"
 )
 
-// RunBy reports whether a service manager plugin is known to run the script. These are the plugins that every machine
-// has.
-func RunBy(manager string) bool {
-	return manager == "systemd" || manager == "launchd" || manager == "plain"
-}
-
 // Repair writes the script unless the file already has this content.
 func Repair(data string) error {
 	file := filepath.Join(data, agentpath.GuardFile)
@@ -57,12 +51,6 @@ func Repair(data string) error {
 		return nil
 	}
 	return durable.WriteFile(file, Script, 0o600)
-}
-
-// Active reports whether the service manager has run the script for this run of the agent.
-func Active(data string) bool {
-	_, err := os.Readlink(filepath.Join(data, startedLink))
-	return err == nil
 }
 
 // NoteExit records that the agent ends on purpose, for service managers that do not tell the script how a run ended.

@@ -158,7 +158,7 @@ func TestStartsWithoutCleanExitCount(t *testing.T) {
 	m.wantCurrent(m.newer)
 	m.guard("starting")
 	m.wantCurrent(m.older)
-	if !Active(m.data) {
+	if _, err := os.Readlink(filepath.Join(m.data, startedLink)); err != nil {
 		t.Error("the start left no mark")
 	}
 }

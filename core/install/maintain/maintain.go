@@ -64,7 +64,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.DurationVar(&o.local.StayUp, "stay-up", 0, "how `long` the new version must keep running")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
-		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | refresh | start-command | check-uninstall | uninstall")
+		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | switch-manager NAME | start-command | check-uninstall | uninstall")
 		return fault.Usage
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -112,8 +112,8 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 		return o.local.CheckUninstall(ctx, o.acceptLostWork)
 	case "uninstall":
 		return o.local.Uninstall(ctx, o.acceptLostWork)
-	case "refresh":
-		return nil, o.local.Refresh(ctx)
+	case "switch-manager":
+		return nil, o.local.SwitchManager(ctx, file)
 	case "rollback":
 		return o.local.Rollback(ctx)
 	case "switch": // the version directory exists already

@@ -2,12 +2,20 @@ package osservice
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -45,6 +53,84 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 		}
 		if _, err := write(ctx, f); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// JoinVerb is the argument that makes fleet-plugins run JoinMain.
+const JoinVerb = "join-service"
+
+// JoinMain manages the first-boot service of a disk image through a vendor's plugin, and returns an exit code. The
+// arguments are an action (add, start or remove), the plugin's name and directory, and the directory of firstboot.sh.
+func JoinMain(args []string, version string, stderr io.Writer) int {
+	if len(args) != 4 {
+		return fault.Usage
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), deadline)
+	defer cancel()
+	home := args[3]
+	defer os.Remove(RunBase(home))
+	m, err := Launch(PluginsIn(args[2], home, version, stderr))(ctx, args[1])
+	if err == nil {
+		defer m.Close()
+		err = manageJoin(ctx, m, args[0], home)
+	}
+	if err != nil {
+		fmt.Fprintln(stderr, printable.Line(err.Error()))
+		return fault.Failure
+	}
+	return fault.OK
+}
+
+func manageJoin(ctx context.Context, m Manager, action, home string) error {
+	facts, err := localhost.Gather()
+	if err != nil {
+		return err
+	}
+	facts.Phase = sdk.PhaseChange
+	facts.Scope = sdk.ScopeSystem
+	s := &Service{Manager: m, Host: &localhost.Host{F: facts}, Write: write}
+	found, err := m.Detect(ctx, s.Host)
+	if err != nil {
+		return err
+	}
+	const runtime = "/run/fleet-join" // firstboot.sh knows the latch
+	s.Spec = sdk.Spec{Name: "fleet-join", Scope: sdk.ScopeSystem, User: "root", Argv: []string{"/bin/sh", home + "/firstboot.sh", "run"},
+		DataDir: home, RuntimeDir: runtime, LogFile: runtime + ".log", Latch: runtime + "/latch",
+		StartTimeout: startTimeout, StopTimeout: stopTimeout, Details: found.Details}
+	rendered, err := s.Render(ctx)
+	if err != nil {
+		return err
+	}
+	switch action {
+	case "add": // the service manager may not be running, so this calls neither Reload nor Start
+		if _, _, err := s.writeFiles(ctx, rendered.Files, false); err != nil {
+			return err
+		}
+		return m.Enable(ctx, s.Host, s.Spec)
+	case "start":
+		return errors.Join(m.Reload(ctx, s.Host, s.Spec), m.Start(ctx, s.Host, s.Spec))
+	}
+	if err := checkRemovable(rendered.Files); err != nil {
+		return err
+	}
+	if err := m.Disable(ctx, s.Host, s.Spec); err != nil {
+		return err
+	}
+	for _, f := range rendered.Files {
+		if err := durable.Remove(f.Path); err != nil {
+			return err
+		}
+	}
+	return m.Reload(ctx, s.Host, s.Spec)
+}
+
+// checkRemovable fails on a read-only /etc.
+func checkRemovable(files []sdk.File) error {
+	for _, f := range files {
+		if err := unix.Access(nearest(filepath.Dir(f.Path)), unix.W_OK); err != nil {
+			return fmt.Errorf("cannot remove %s: %w", f.Path, err)
 		}
 	}
 	return nil

@@ -3,9 +3,7 @@ package osservice
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"strings"
 
@@ -65,7 +63,7 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	if others.Exit == 0 && len(others.Stdout) == 0 {
 		return nil
 	}
-	if own, err := s.ownsFiles(ctx, h); own || err != nil {
+	if own, err := s.ownsFiles(ctx); own || err != nil {
 		return err
 	}
 	// This installation switches to its own service name. Older versions of fleet gave every service the default
@@ -79,29 +77,36 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 }
 
 // ownsFiles reports whether a service file exists for Spec.Name and refers to this installation.
-func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
-	facts, err := s.Host.Facts(ctx)
-	if err != nil {
-		return false, err
+func (s *Service) ownsFiles(ctx context.Context) (bool, error) {
+	rendered, err := s.Render(ctx)
+	if err != nil || len(rendered.Files) == 0 {
+		return err == nil, err
 	}
-	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	return s.anyMentionsData(ctx, rendered.Files)
+}
+
+// RegisteredUnit returns the name of the service if its files exist and refer to this installation, and otherwise "".
+func (s *Service) RegisteredUnit(ctx context.Context) (string, error) {
+	rendered, err := s.Render(ctx)
 	if err != nil {
-		return false, err
+		return "", err
 	}
-	for _, f := range rendered.Files {
-		have, _, err := h.ReadFile(ctx, f.Path, sdk.MaxRead)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if found, err := s.anyMentionsData(ctx, rendered.Files); !found {
+		return "", err
+	}
+	return rendered.Unit, nil
+}
+
+// anyMentionsData searches only for the end of the data directory's path, because a file may contain the rest in escaped form.
+func (s *Service) anyMentionsData(ctx context.Context, files []sdk.File) (bool, error) {
+	for _, f := range files {
+		have, err := ReadFile(ctx, s.Host, f)
+		if err != nil {
 			return false, err
 		}
-		if mentions(have, s.Spec.DataDir, "") {
+		if bytes.Contains(have, []byte("fleet-agent/"+path.Base(s.Spec.DataDir)+"/")) {
 			return true, nil
 		}
 	}
-	return len(rendered.Files) == 0, nil
-}
-
-// mentions reports whether a service file has a path that begins with `name` in the data directory. It searches only
-// for the end of the directory's path, because the file may contain the rest in escaped form.
-func mentions(file []byte, data, name string) bool {
-	return bytes.Contains(file, []byte("fleet-agent/"+path.Base(data)+"/"+name))
+	return false, nil
 }

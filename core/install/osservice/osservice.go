@@ -31,6 +31,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/core/protocol/wire"
@@ -110,10 +112,8 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if o.manager == "auto" {
 		o.manager = ""
 	}
-	if record != nil && record.Scope == o.scope {
-		if o.manager != "" && o.manager != record.Manager {
-			return wire.Registered{}, fmt.Errorf("the agent is registered with %s; uninstall the agent before you change the service manager", record.Manager)
-		}
+	switches := o.check && o.manager != "" // agentd enroll switches the service manager after this registration
+	if record != nil && record.Scope == o.scope && !switches {
 		o.manager = record.Manager
 	}
 	managers := plugin.Managers{Names: []string{o.manager}}
@@ -124,7 +124,11 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		}
 		managers = plugin.ServiceManagers(all, facts.OS, facts.Arch)
 	}
+	var warnings []string
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
+		Warnf: func(format string, args ...any) {
+			warnings = append(warnings, "warning: "+fmt.Sprintf(format, args...))
+		},
 		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
 		// therefore suggests using another account.
 		Otherwise: "run the bundle or agentd enroll as an account other than root; the agent then needs no service manager"}
@@ -134,14 +138,19 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	}
 	defer m.Close()
 	h.F.ServiceManager = m.Description().Name
-	if o.check {
-		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, Spec(o.dirs, o.scope, h.F.User))
+	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write, State: servicestate.Read(o.dirs.Data)}
+	s.Spec.Details = found.Details
+	if s.State.Details != nil && !switches {
+		s.Spec.Details = s.State.Details
 	}
-	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write}
+	if o.check {
+		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, s.Spec)
+	}
 	if err := s.SettleName(ctx, h, record); err != nil {
 		return wire.Registered{}, err
 	}
-	doc, err := register(ctx, s)
+	doc, err := register(ctx, s, filepath.Base(c.Dirs[0].Path), record)
+	doc.Caveats = append(doc.Caveats, warnings...)
 	flushErr := Flush(ctx, h) // also after a failure, because the service stays registered
 	return doc, cmp.Or(err, flushErr)
 }
@@ -153,20 +162,33 @@ func OwnPlugins(data, version string, stderr io.Writer) (_ *plugin.Catalog, done
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot find the plugins: %w", err)
 	}
-	runBase := filepath.Join(data, "plugin")
-	if !plugin.FitsRunBase(runBase) {
-		runBase = "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())
-	}
-	c := plugin.ForMachine(exe, runBase)
-	c.Version = version
-	c.Log = hclog.New(&hclog.LoggerOptions{Name: "register", Level: hclog.Error, Output: stderr})
 	// If another process still has files in the directory, Remove fails and the directory stays.
-	return c, func() { os.Remove(runBase) }, nil
+	return catalog(exe, data, version, hclog.Error, stderr), func() { os.Remove(RunBase(data)) }, nil
+}
+
+// PluginsIn returns a catalog of the plugins in a directory, for the installation in `data`. Their log lines and panics go to log.
+func PluginsIn(dir, data, version string, log io.Writer) *plugin.Catalog {
+	return catalog(filepath.Join(dir, artifact.Plugins), data, version, hclog.Info, log)
+}
+
+func catalog(program, data, version string, level hclog.Level, log io.Writer) *plugin.Catalog {
+	c := plugin.ForMachine(program, RunBase(data))
+	c.Version = version
+	c.Log = hclog.New(&hclog.LoggerOptions{Name: "service", Level: level, Output: log})
+	return c
+}
+
+// RunBase returns the directory for the sockets of plugins. Remove it after they have exited.
+func RunBase(data string) string {
+	if dir := filepath.Join(data, "plugin"); plugin.FitsRunBase(dir) {
+		return dir
+	}
+	return "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())
 }
 
 // register registers the service and starts it, unless a person stopped it.
-func register(ctx context.Context, s *Service) (wire.Registered, error) {
-	r, err := s.Register(ctx)
+func register(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.Registered, error) {
+	r, err := s.Register(ctx, version, before)
 	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats}
 	if err != nil {
 		return doc, err

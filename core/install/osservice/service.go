@@ -3,22 +3,20 @@ package osservice
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/plugins/sdk"
-	"fleet.example/fleet/plugins/sdk/startcommand"
 )
 
 // Manager is a running service manager plugin.
@@ -44,6 +42,7 @@ type Launcher struct {
 	Launch func(ctx context.Context, name string) (Manager, error)
 	Host   func(sdk.Description) sdk.Host // returns the Host through which the described plugin accesses the machine
 	Notef  func(format string, args ...any)
+	Warnf  func(format string, args ...any) // reports a plugin that failed, when Best chooses another one
 	// Otherwise is the hint to show if no service manager can run the agent in system scope.
 	Otherwise string
 }
@@ -104,6 +103,11 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 	for _, w := range why {
 		l.Notef("cannot use service manager %s", w)
 	}
+	for i, c := range all {
+		if c.err != nil {
+			l.Warnf("using the service manager %s, because %s failed: %v; after fixing it, switch by installing again with --service-manager %[2]s", names[best], names[i], c.err)
+		}
+	}
 	return all[best].manager, all[best].found, nil
 }
 
@@ -139,6 +143,7 @@ type Service struct {
 	Found   *sdk.Detection // the result of Manager.Detect; if it is nil, Register calls Detect
 	Host    sdk.Host       // gives Manager access to the machine
 	Spec    sdk.Spec
+	State   servicestate.State // what fleet recorded about the files; zero if there is no record
 	// Write replaces a file atomically.
 	Write func(ctx context.Context, f sdk.File) (changed bool, err error)
 	// Sudo checks whether the account can use sudo, and if so enables sudo for commands that run through Host.
@@ -161,13 +166,9 @@ type Registration struct {
 	StopsAtLogout *wire.Blocker
 }
 
-// Register writes the service files and the service record, and enables the service. It
-// does not start the service.
-func (s *Service) Register(ctx context.Context) (r Registration, err error) {
-	facts, err := s.Host.Facts(ctx)
-	if err != nil {
-		return r, err
-	}
+// Register writes the service files and the service record for a version of the agent, and enables the service. It
+// does not start the service. `before` is the existing record, or nil.
+func (s *Service) Register(ctx context.Context, version string, before *wire.ServiceRecord) (r Registration, err error) {
 	if s.Found == nil {
 		found, err := s.Manager.Detect(ctx, s.Host)
 		if err != nil {
@@ -175,33 +176,42 @@ func (s *Service) Register(ctx context.Context) (r Registration, err error) {
 		}
 		s.Found = &found
 	}
-	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	if s.Spec.Details == nil {
+		s.Spec.Details = s.Found.Details
+	}
+	rendered, err := s.Render(ctx)
 	if err != nil {
 		return r, err
+	}
+	registered := s.IsRegisteredAs(before)
+	if registered && before.Unit != rendered.Unit {
+		return r, fault.New(fault.Refused, "service_manager", "the plugin would rename the service %s to %s, but its files cannot be replaced", before.Unit, rendered.Unit).
+			WithHint("uninstall the agent, and install it again")
 	}
 	// Create the log directory before writing the service files, because some service managers start a service as
 	// soon as its files exist.
 	if err := MakeLogDir(ctx, s.Host, s.Spec); err != nil {
 		return r, err
 	}
-	if err := s.writeGuard(ctx); err != nil {
+	if err := s.WriteGuard(ctx); err != nil {
 		return r, err
 	}
-	for _, f := range rendered.Files {
-		changed, err := s.Write(ctx, f)
-		if err != nil {
+	var kept []string
+	if r.Changed, kept, err = s.writeFiles(ctx, rendered.Files, registered); err != nil {
+		return r, err
+	}
+	r.Record = NewRecord(s.Spec, s.Manager.Description(), *s.Found, rendered)
+	if registered && len(kept) > 0 {
+		r.Record = *before
+	}
+	if err := s.WriteRecord(ctx, r.Record); err != nil {
+		return r, err
+	}
+	if len(kept) == 0 {
+		state := servicestate.State{Version: version, Written: Hashes(rendered.Files), Details: s.Spec.Details}
+		if err := s.writePrivate(ctx, servicestate.File, state.Encode()); err != nil {
 			return r, err
 		}
-		r.Changed = r.Changed || changed
-	}
-	rendered.StartArgv = startcommand.Of(ctx, s.Manager, facts, s.Spec, rendered)
-	r.Record = record(s.Spec, s.Manager.Description(), *s.Found, rendered)
-	b, err := json.MarshalIndent(r.Record, "", "  ")
-	if err != nil {
-		return r, err
-	}
-	if _, err := s.Write(ctx, sdk.File{Path: path.Join(s.Spec.DataDir, agentpath.ServiceFile), Mode: 0o600, Content: append(b, '\n')}); err != nil {
-		return r, err
 	}
 	if r.Changed {
 		if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
@@ -212,6 +222,9 @@ func (s *Service) Register(ctx context.Context) (r Registration, err error) {
 		return r, err
 	}
 	r.Caveats = slices.Clone(rendered.Caveats)
+	for _, file := range kept {
+		r.Caveats = append(r.Caveats, "left "+file+" as it is; to replace it, move it away and install again")
+	}
 	if r.Changed || !r.Before.AtBoot {
 		err := s.Manager.Enable(ctx, s.Host, s.Spec)
 		switch {

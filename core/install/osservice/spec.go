@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -31,11 +32,11 @@ func Spec(d agentpath.Dirs, scope, account string) sdk.Spec {
 		Latch: path.Join(d.Data, agentpath.LatchFile), StartTimeout: startTimeout, StopTimeout: stopTimeout}
 }
 
-// record builds the service record, which says how the service was registered. Register saves the record in the
+// NewRecord builds the service record, which says how the service was registered. Register saves the record in the
 // data directory for agentd and its probes.
-func record(s sdk.Spec, manager sdk.Description, found sdk.Detection, r sdk.Rendered) wire.ServiceRecord {
+func NewRecord(s sdk.Spec, manager sdk.Description, found sdk.Detection, r sdk.Rendered) wire.ServiceRecord {
 	needs := append([]string{}, manager.Needs...)
-	if found.Linger {
+	if found.Linger && !slices.Contains(needs, sdk.NeedLinger) {
 		needs = append(needs, sdk.NeedLinger)
 	}
 	return wire.ServiceRecord{Schema: wire.SchemaService, Scope: string(s.Scope), Manager: manager.Name, Unit: r.Unit, Account: s.User,

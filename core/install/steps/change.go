@@ -23,6 +23,9 @@ type VersionChange struct {
 // restart runs the steps "restart" and "first-check". If agentd answers, become() restarts it as the other version.
 func (c VersionChange) restart(ctx context.Context, become func(context.Context) error) error {
 	begin := c.Inst.justNow()
+	if c.AgentDown && c.To != "" { // the service files may be the reason; a failure shows again below
+		c.applyService(ctx, c.To, c.From)
+	}
 	err := c.Progress.Step(ctx, "restart", func(ctx context.Context) (bool, string, error) {
 		if c.AgentDown {
 			return false, "by the service manager", c.Inst.restartService(ctx)
@@ -81,6 +84,9 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			if err := c.Inst.setPrevious(ctx, previous); err != nil {
 				return false, "", err
 			}
+		}
+		if _, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: c.From}, c.To); err != nil {
+			c.Inst.env.warn("%v", err)
 		}
 		st, err := c.Inst.Status(ctx)
 		if err != nil || st.Artifact != c.From { // restart unless agentd is already back on the former version

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/agentpath"
@@ -34,8 +35,9 @@ type Installation struct {
 	Found  found               // the state when the installation was read
 	Record *wire.ServiceRecord // the service record on the machine, or nil
 
-	Manager  osservice.Manager // nil until a plugin is needed
-	detected *sdk.Detection    // the result of manager.Detect; nil until Detect has run
+	Manager  osservice.Manager  // nil until a plugin is needed
+	detected *sdk.Detection     // the result of manager.Detect; nil until Detect has run
+	state    servicestate.State // read together with the start of Manager
 
 	Machine       string // the machine ID; "" until the plane or the agent has named it
 	planeURL      string // for hints

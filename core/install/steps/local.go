@@ -77,6 +77,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 func (l Local) newProgress() *Progress {
 	env := &Setup{StayUp: l.StayUp, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
 	env.Verbosef = l.Notef
+	env.Warnf = l.Notef
 	return env.NewProgress("")
 }
 
@@ -132,14 +133,7 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 	default:
 		_, err = RequestedUpdate(p, inst, art).Run(ctx)
 	}
-	if err != nil {
-		return err
-	}
-	// No restart follows, because it would give the service the environment of this command.
-	if _, err := inst.refreshService(ctx); err != nil {
-		inst.noteUnguarded(err)
-	}
-	return nil
+	return err
 }
 
 // prepareSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if

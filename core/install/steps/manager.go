@@ -3,7 +3,6 @@ package steps
 import (
 	"context"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/plugins/sdk"
@@ -19,13 +18,16 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 		want = ""
 	}
 	record := inst.Record
-	if want == "" && record != nil && record.Scope == inst.Scope {
-		inst.Manager, err = inst.env.Launch(ctx, record.Manager)
-		return err
+	if record != nil {
+		if inst.state, err = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data); err != nil {
+			return err
+		}
 	}
-	if want != "" && record != nil && record.Manager != want {
-		return fault.New(fault.Refused, "service_manager", "the machine's agent is registered with the service manager %s", record.Manager).
-			WithHint("to change the service manager, run fleet uninstall first")
+	if want == "" && record != nil && record.Scope == inst.Scope {
+		if inst.Manager, err = inst.env.Launch(ctx, record.Manager); err == nil && inst.state.Version == "" {
+			inst.detect(ctx)
+		}
+		return err
 	}
 	managers := plugin.Managers{Names: []string{want}}
 	if want == "" {
@@ -34,6 +36,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 	launcher := osservice.Launcher{
 		Launch:    inst.env.Launch,
 		Notef:     inst.env.Verbosef,
+		Warnf:     inst.env.warn,
 		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.For(d) },
 		Otherwise: UseUserScope,
 	}
@@ -41,6 +44,13 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 	inst.Manager = manager
 	inst.detected = &detected
 	return err
+}
+
+// detect asks the plugin again for the details that the machine has no record of. Most plugins work without them.
+func (inst *Installation) detect(ctx context.Context) {
+	if found, err := inst.Manager.Detect(ctx, inst.Remote.For(inst.Manager.Description())); err == nil {
+		inst.detected = &found
+	}
 }
 
 // startManager starts the plugin of the registered service, unless a plugin runs already.
@@ -78,14 +88,30 @@ func (inst *Installation) ManagerName() string {
 	return ""
 }
 
-// AgentService describes the agentd service to be managed through inst.manager.
+// AgentService describes the agentd service to be managed through inst.Manager.
 func (inst *Installation) AgentService() *osservice.Service {
-	s := &osservice.Service{Manager: inst.Manager, Found: inst.detected, Host: inst.Remote.For(inst.Manager.Description()),
-		Spec: osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User),
-		Write: func(ctx context.Context, f sdk.File) (bool, error) {
-			return inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
-		}}
-	s.Spec.Name = osservice.RecordedName(inst.Dirs.Data, inst.Record)
+	s := inst.serviceOf(inst.Manager)
+	s.Found = inst.detected
+	s.State = inst.state
+	s.Spec.Details = inst.state.Details
+	if s.Spec.Details == nil && s.Found != nil {
+		s.Spec.Details = s.Found.Details
+	}
+	return s
+}
+
+func (inst *Installation) spec() sdk.Spec {
+	spec := osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
+	spec.Name = osservice.RecordedName(inst.Dirs.Data, inst.Record)
+	return spec
+}
+
+func (inst *Installation) writeFile(ctx context.Context, f sdk.File) (changed bool, err error) {
+	return inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
+}
+
+func (inst *Installation) serviceOf(m osservice.Manager) *osservice.Service {
+	s := &osservice.Service{Manager: m, Host: inst.Remote.For(m.Description()), Spec: inst.spec(), Write: inst.writeFile}
 	if inst.Facts.UID != 0 {
 		s.Sudo = func(ctx context.Context) (_ bool, err error) {
 			inst.Facts.Sudo, err = inst.Conn.Sudo(ctx)

@@ -54,9 +54,13 @@ func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
 	case skipped:
 		s.Status = wire.StepSkipped
 	}
+	p.add(s)
+	return err
+}
+
+func (p *Progress) add(s wire.Step) {
 	p.Doc.Steps = append(p.Doc.Steps, s)
 	p.env.Report(s)
-	return err
 }
 
 // Require runs a step that is never skipped and has no detail.

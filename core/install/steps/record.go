@@ -15,7 +15,7 @@ import (
 
 // The service record describes how the agent was registered with a service manager. The service may still
 // exist after the record, or even the whole data directory, is gone. In that case, the installer looks for the
-// service's files. This works only for the "systemd" and "plain" plugins.
+// service's files.
 
 // ReadRecord reads the service record. It returns nil if no service is registered.
 func (inst *Installation) ReadRecord(ctx context.Context) (*wire.ServiceRecord, error) {
@@ -53,10 +53,35 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 	}
 	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
-	if err != nil || !found {
+	if err != nil {
 		return nil, err
 	}
+	if !found {
+		return inst.askPlugins(ctx), nil
+	}
 	return &wire.ServiceRecord{Scope: inst.Scope, Manager: manager, Unit: unit}, nil
+}
+
+// askPlugins returns a partial record for the first plugin whose files exist and refer to this installation, or nil.
+func (inst *Installation) askPlugins(ctx context.Context) *wire.ServiceRecord {
+	if inst.env.Managers == nil {
+		return nil
+	}
+	for _, name := range inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).Names {
+		m, err := inst.env.Launch(ctx, name)
+		if err != nil {
+			continue
+		}
+		s := inst.serviceOf(m)
+		found, _ := m.Detect(ctx, s.Host) // the files can exist even if the service manager is not running
+		s.Spec.Details = found.Details
+		unit, _ := s.RegisteredUnit(ctx) // a plugin fails for a scope that it does not support
+		inst.env.CloseManager(m)
+		if unit != "" {
+			return &wire.ServiceRecord{Scope: inst.Scope, Manager: name, Unit: unit}
+		}
+	}
+	return nil
 }
 
 // SettleRuntime prefers the runtime directory in the service record to the one computed for this login. The

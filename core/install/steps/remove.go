@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
@@ -105,6 +107,9 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if inst.Record == nil {
 		return true, "no service is registered", nil
 	}
+	if err := inst.undoInterruptedChange(ctx); err != nil {
+		inst.env.warn("%v", err)
+	}
 	if err := inst.startManager(ctx); err != nil {
 		return false, "", err
 	}
@@ -112,11 +117,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
-	facts, err := s.Host.Facts(ctx)
-	if err != nil {
-		return false, "", err
-	}
-	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	rendered, err := s.Render(ctx)
 	if err != nil {
 		return false, "", err
 	}
@@ -135,6 +136,26 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 		return false, "", err
 	}
 	return false, rendered.Unit, osservice.Flush(ctx, inst.Remote)
+}
+
+// UnregisterOverSSH is like Unregister. If the workstation does not have the plugin, it lets the machine uninstall itself with
+// its own copy, unless root would have to act on what the account can write.
+func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork bool) (bool, string, error) {
+	skipped, detail, err := inst.Unregister(ctx)
+	if !HasCode(err, plugin.CodeMissing) {
+		return skipped, detail, err
+	}
+	if inst.lacksRoot() || inst.Found.Current == "" {
+		return false, "", fault.Of(err).WithHint("get the plugin from its vendor, and run: fleet plugin install fleet-service-%s", inst.Record.Manager)
+	}
+	// agentd takes the lock itself.
+	const body = `rm -f "$1/` + lock.File + `" && exec "$1/current/agentd" uninstall --data "$1" "$2"`
+	args := []string{inst.Dirs.Data, fmt.Sprintf("--accept-lost-work=%t", acceptLostWork)}
+	res, err := inst.Remote.Script(ctx, hostshell.Script{Body: body, Args: args, Timeout: StepTimeout})
+	if err == nil && res.Exit != 0 {
+		err = AgentdError(res)
+	}
+	return false, inst.Record.Unit + ", with the machine's plugin", err
 }
 
 // RemoveFiles removes the files of the installation. Sessions that still run keep their

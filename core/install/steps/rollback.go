@@ -52,7 +52,14 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	// rollback even if this process dies.
 	inst.SetSkipped(ctx, change.From)
 	err = change.restart(ctx, func(ctx context.Context) error { return inst.tryBesideSessions(ctx, change.To) })
-	return change.To, change.finish(ctx, err)
+	if err := change.finish(ctx, err); err != nil {
+		return change.To, err
+	}
+	// The user wants to leave the current version, so a failure here does not return to it.
+	if _, err := change.applyService(ctx, change.To, change.From); err != nil {
+		inst.env.warn("%v", err)
+	}
+	return change.To, nil
 }
 
 // previousScript prints the content hash of the previous version in the data directory $1.

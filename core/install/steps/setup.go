@@ -27,4 +27,12 @@ type Setup struct {
 	Notice func(format string, args ...any)
 	// Verbosef prints a detail for -v.
 	Verbosef func(format string, args ...any)
+	// Warnf prints a warning. It can be nil.
+	Warnf func(format string, args ...any)
+}
+
+func (e *Setup) warn(format string, args ...any) {
+	if e.Warnf != nil {
+		e.Warnf("warning: "+format, args...)
+	}
 }

@@ -18,11 +18,6 @@ func (l Local) StartCommand(ctx context.Context) ([]string, error) {
 	if err := inst.startManager(ctx); err != nil {
 		return nil, err
 	}
-	s := inst.AgentService()
-	facts, err := s.Host.Facts(ctx)
-	if err != nil {
-		return nil, err
-	}
-	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	rendered, err := inst.AgentService().Render(ctx)
 	return rendered.StartArgv, err
 }

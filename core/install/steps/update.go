@@ -58,6 +58,9 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		if err != nil {
 			return false, err
 		}
+		if _, err := (VersionChange{Progress: op.progress, Inst: op.inst}).applyService(ctx, op.art.ID, ""); err != nil {
+			return false, err
+		}
 		return false, op.stayUp(ctx, true)
 	}
 	if err := op.inst.refuseLostChange(ctx, op.agentDown); err != nil {
@@ -143,6 +146,10 @@ func (op *updater) switchVersion(ctx context.Context) error {
 	change.checked = err == nil || op.passedTrial(ctx)
 	if err := change.finish(ctx, err); err != nil {
 		return err
+	}
+	if _, err := change.applyService(ctx, change.To, ""); err != nil {
+		change.checked = false // the program works, so the machine has nothing to warn about
+		return change.Undo(ctx, err)
 	}
 	if err := op.stayUp(ctx, false); err != nil {
 		return change.Undo(ctx, err)

@@ -21,6 +21,9 @@ const (
 	CodeNotAtBoot      = "not_at_boot"
 )
 
+// CodeServiceOutdated is the warning of a machine whose service files are not those of its version.
+const CodeServiceOutdated = "service_outdated"
+
 // CodeDiskForgets is the warning of a machine whose data directory loses its changes at each boot, and the code of
 // every refusal for that reason.
 const CodeDiskForgets = "disk_forgets"

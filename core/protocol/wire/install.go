@@ -71,7 +71,7 @@ const (
 	StepOK      = "ok"
 	StepSkipped = "skipped" // the step had nothing to do
 	StepFailed  = "failed"
-	StepWarn    = "warn" // only in fleet test: the step works, but Detail names a limitation
+	StepWarn    = "warn" // the step works, but Detail names a limitation
 )
 
 // Step is one step of an install or a test.

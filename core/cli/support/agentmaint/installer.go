@@ -72,7 +72,9 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, chang
 
 // doneWords returns the result line for one machine. `done` is the text to use if the machine was changed.
 func doneWords(done string, doc *wire.Install) string {
-	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.Step) bool { return s.Name == steps.StepStayUp })
+	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.Step) bool {
+		return s.Name == steps.StepStayUp || s.Status == wire.StepWarn
+	})
 	if n := len(own); n > 0 && own[n-1].Status == wire.StepSkipped && own[n-1].Detail != "" {
 		return own[n-1].Detail
 	}

@@ -182,6 +182,7 @@ func (e *Env) Installer(p *localstate.Plane, client *planeclient.Client) (*insta
 			Report:   func(wire.Step) {},
 			Notice:   func(string, ...any) {},
 			Verbosef: e.Notef,
+			Warnf:    e.Call.Notef,
 		},
 		Connector:        e.Connector(),
 		Artifacts:        artifacts,

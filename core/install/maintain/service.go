@@ -1,0 +1,163 @@
+package maintain
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/text/printable"
+)
+
+const (
+	// stepLockFile excludes other runs of the service step. The install lock cannot, because the step outlives an
+	// installer that loses its connection.
+	stepLockFile = "service.lock"
+	// stepLimit limits one run, including its waits for locks.
+	stepLimit = 30 * time.Minute
+)
+
+// ServiceMain runs the service step (see steps.ServiceVerb), prints a steps.ServiceOutcome, and returns the exit code.
+// It appends its log to the writer that openLog returns for the data directory. Installers of other versions run it, so
+// its arguments must stay compatible. The actions are:
+//
+//	apply VERSION  for an installer, which holds the install lock
+//	catch-up       for the agent, if the files may not be those of its version
+//	watch          the main process of the recovery service
+//	recover        undoes an interrupted change
+func ServiceMain(args []string, version string, openLog func(data string) io.Writer, stdout, stderr io.Writer) int {
+	var step steps.ServiceStep
+	var req steps.ServiceRequest
+	f := flag.NewFlagSet(steps.ServiceVerb, flag.ContinueOnError)
+	f.SetOutput(stderr)
+	f.StringVar(&step.Dirs.Data, "data", "", "absolute path of the agent's data `directory`")
+	f.StringVar(&step.Dirs.Runtime, "runtime", "", "absolute path of the `directory` of the agent's sockets")
+	f.StringVar(&req.Manager, "manager", "", "switch to the service manager with this `name`")
+	f.BoolVar(&req.Unattended, "unattended", false, "change nothing without a recovery service")
+	f.BoolVar(&step.Retry, "retry", false, "catch up even if an earlier attempt failed")
+	if f.Parse(args) != nil || !filepath.IsAbs(step.Dirs.Data) || !filepath.IsAbs(step.Dirs.Runtime) {
+		return fault.Usage
+	}
+	if f.Arg(0) == "watch" {
+		return watch(step, stderr)
+	}
+	req.Version = f.Arg(1)
+	// The step must finish even if its caller or the agent is stopped.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGINT, syscall.SIGTERM)
+	dropFleetVariables()
+	logTo := printable.Lines(openLog(step.Dirs.Data))
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: logTo})
+	step.Notef = func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) }
+	step.LaunchFrom = func(ctx context.Context, id, name string) (osservice.Manager, error) {
+		plugins := osservice.PluginsIn(artifact.VersionDir(step.Dirs.Data, id), step.Dirs.Data, version, logTo)
+		return osservice.Launch(plugins)(ctx, name)
+	}
+	defer os.Remove(osservice.RunBase(step.Dirs.Data))
+	ctx, cancel := context.WithTimeout(context.Background(), stepLimit)
+	defer cancel()
+	outcome, err := runStep(ctx, step, f.Arg(0), req)
+	switch {
+	case err != nil:
+		outcome.Error = err.Error()
+		log.Error("cannot update the service files", "error", err)
+	case outcome.Outdated != nil:
+		log.Warn(outcome.Outdated.Detail)
+	case outcome.Applied:
+		log.Info("restarted the agent with new service files")
+	}
+	json.NewEncoder(stdout).Encode(outcome) // fails only if the caller is gone
+	return fault.OK
+}
+
+func runStep(ctx context.Context, step steps.ServiceStep, action string, req steps.ServiceRequest) (steps.ServiceOutcome, error) {
+	if action == "catch-up" {
+		if pending, err := step.AwaitTurn(ctx); !pending {
+			return steps.ServiceOutcome{}, err
+		}
+	}
+	held, err := lockStep(ctx, step.Dirs.Data)
+	if err != nil {
+		return steps.ServiceOutcome{}, err
+	}
+	defer held.Close()
+	switch action {
+	case "apply":
+		return step.Apply(ctx, req)
+	case "catch-up":
+		return step.CatchUp(ctx)
+	case "recover":
+		return steps.ServiceOutcome{}, step.Recover(ctx)
+	}
+	return steps.ServiceOutcome{}, fault.Usagef("unknown action %q", action)
+}
+
+// lockStep waits until no other process runs the step. Closing the file releases the lock.
+func lockStep(ctx context.Context, data string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(data, stepLockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	for errors.Is(filelock.Try(f), filelock.ErrHeld) { // a file system without locks cannot exclude anything
+		if !backoff.Sleep(ctx, 200*time.Millisecond) {
+			f.Close()
+			return nil, fmt.Errorf("another change of the service files has not finished: %w", ctx.Err())
+		}
+	}
+	return f, nil
+}
+
+// dropFleetVariables keeps the variables of an order's session from an agent that a service manager starts as our child.
+func dropFleetVariables() {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "FLEET_") || name == "NOTIFY_SOCKET" {
+			os.Unsetenv(name)
+		}
+	}
+}
+
+// watch waits for the step to exit, and then starts the action "recover". A step that finishes stops this process first.
+// The action runs in a process of its own, because it removes this service.
+func watch(step steps.ServiceStep, stderr io.Writer) int {
+	if socket := os.Getenv("NOTIFY_SOCKET"); socket != "" { // see sd_notify(3)
+		if conn, err := net.Dial("unixgram", socket); err == nil {
+			io.WriteString(conn, "READY=1")
+			conn.Close()
+		}
+	}
+	signal.Ignore(syscall.SIGHUP)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	held, err := lockStep(ctx, step.Dirs.Data)
+	if err != nil {
+		return fault.OK
+	}
+	held.Close()
+	cmd := exec.Command(os.Args[0], steps.ServiceVerb, "--data", step.Dirs.Data, "--runtime", step.Dirs.Runtime, "recover")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		fmt.Fprintln(stderr, err)
+		return fault.Failure
+	}
+	<-ctx.Done()
+	return fault.OK
+}

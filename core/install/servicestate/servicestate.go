@@ -1,0 +1,89 @@
+// Package servicestate is the record of which service files fleet wrote on a machine, and for which version. Package
+// steps writes it, and agentd reads it to learn whether the files belong to its version.
+//
+// The agent's account can write the file, so root must never take a path or a file's content from it.
+//
+// The package must not know plugins, because agentd imports it.
+package servicestate
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Files in the data directory.
+const (
+	File = "service-files.json"
+	// JournalFile exists while the service files are being changed, and until an interrupted change is undone.
+	JournalFile = "service-change.json"
+)
+
+// MaxSize limits File, in bytes.
+const MaxSize = 64 << 10
+
+// State is the content of File. Installations by released programs have none.
+type State struct {
+	// Version is the content hash of the version whose files were last applied, or last tried if Outdated is set.
+	Version string            `json:"version"`
+	Written []Written         `json:"written"`
+	Details map[string]string `json:"details,omitempty"` // see sdk.Detection.Details
+	// Unproven means that files may have been written under which the agent has not checked in yet.
+	Unproven bool `json:"unproven,omitempty"`
+	// Outdated is the warning that explains why the files of an earlier version are still in place.
+	Outdated *wire.Blocker `json:"outdated,omitempty"`
+}
+
+// Written identifies the content of one service file.
+type Written struct {
+	Path   string `json:"path"`
+	SHA256 string `json:"sha256"`
+}
+
+// Of returns the entry for a file's content.
+func Of(path string, content []byte) Written {
+	return Written{Path: path, SHA256: fmt.Sprintf("%x", sha256.Sum256(content))}
+}
+
+// Edited reports whether fleet wrote this file with other content.
+func (s State) Edited(path string, content []byte) bool {
+	known := slices.ContainsFunc(s.Written, func(w Written) bool { return w.Path == path })
+	return known && !slices.Contains(s.Written, Of(path, content))
+}
+
+// Parse returns the zero State for a damaged file, which is then treated like a missing one.
+func Parse(b []byte) State {
+	var s State
+	if len(b) > MaxSize || json.Unmarshal(b, &s) != nil {
+		return State{}
+	}
+	return s
+}
+
+// Encode returns the content of File.
+func (s State) Encode() []byte {
+	b, _ := json.MarshalIndent(s, "", "  ") // cannot fail for these types
+	return append(b, '\n')
+}
+
+// Read reads the state in a data directory on this machine.
+func Read(data string) State {
+	b, _ := durable.ReadPrivate(filepath.Join(data, File), MaxSize)
+	return Parse(b)
+}
+
+// Pending reports whether the machine should try by itself to apply the files of a version. Unless `retry` is set, it
+// tries only once for each version, because a failed attempt restarts the agent.
+func Pending(data, version string, retry bool) bool {
+	if _, err := os.Lstat(filepath.Join(data, JournalFile)); err == nil {
+		return true
+	}
+	s := Read(data)
+	return s.Version != version || (retry && s.Outdated != nil)
+}

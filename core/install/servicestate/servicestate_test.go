@@ -1,0 +1,45 @@
+package servicestate
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestMachineTriesEachVersionOnce(t *testing.T) {
+	warned := State{Version: "a", Outdated: &wire.Blocker{}}
+	for _, c := range []struct {
+		name, file  string
+		state       State
+		retry, want bool
+	}{
+		{"released install", "other", State{}, false, true},
+		{"applied", File, State{Version: "a"}, true, false},
+		{"files of another version", File, State{Version: "b"}, false, true},
+		{"already tried", File, warned, false, false},
+		{"restarted by a user", File, warned, true, true},
+		{"interrupted", JournalFile, State{}, false, true},
+	} {
+		data := t.TempDir()
+		if err := os.WriteFile(filepath.Join(data, c.file), c.state.Encode(), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := Pending(data, "a", c.retry); got != c.want {
+			t.Errorf("%s: got %t", c.name, got)
+		}
+	}
+}
+
+func FuzzStateSurvivesRewrite(f *testing.F) {
+	f.Add(State{Version: "a", Written: []Written{Of("/unit", nil)}}.Encode())
+	f.Add([]byte(`{"written":[null],"outdated":7}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		once := Parse(b).Encode()
+		if twice := Parse(once).Encode(); len(once) <= MaxSize && !bytes.Equal(once, twice) {
+			t.Errorf("%s became %s", once, twice)
+		}
+	})
+}

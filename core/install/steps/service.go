@@ -1,0 +1,168 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// Service files are part of a version. Install, update and rollback bring them in line with ApplyService.
+//
+// The invariant: a service that worked is replaced only by one under which the agent has restarted and checked in (R4).
+//
+//   - The step runs on the machine, as a process of its own, so a lost connection does not interrupt it. It renders the
+//     files with the plugin of the version, and restores the old files if the agent does not check in.
+//   - Before it writes a file, it saves the old ones in a journal and starts a second service, which the old plugin has
+//     rendered. That service undoes the change if the step is killed or the power is cut. An unattended step changes
+//     nothing without it.
+//   - It leaves a file alone that neither matches a recorded hash nor the output of a plugin on the machine.
+//   - The account can write the plugins and the journal. So if the files belong to root and the agent does not, the
+//     step runs on the workstation instead, with the workstation's plugin and through sudo.
+//
+// Whenever the old files stay, the agent reports the warning wire.CodeServiceOutdated.
+
+// ServiceVerb is the argument that makes fleet-plugins run the step.
+const ServiceVerb = "service"
+
+// StepService is the name of the step. An update or rollback lists it only if the files differ.
+const StepService = "service"
+
+// serviceTimeout limits the step on the machine, including the restore of the old files.
+const serviceTimeout = 2*changeTimeout + 2*time.Minute
+
+// ServiceRequest says which service files to apply.
+type ServiceRequest struct {
+	Version    string // the content hash of the version that has the plugin
+	Manager    string // the service manager to switch to, or ""
+	Unattended bool   // no user can log in and repair the machine
+}
+
+// ServiceOutcome is the result of the step. fleet-plugins prints it for the installers of other versions, so it may only
+// gain fields.
+type ServiceOutcome struct {
+	Applied  bool          `json:"applied,omitempty"`  // the agent restarted under new files
+	Outdated *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
+	// NeedsWorkstation means that the machine may not or cannot run the plugin for this change.
+	NeedsWorkstation bool                   `json:"needs_workstation,omitempty"`
+	Wanted           []servicestate.Written `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
+	Ours             []servicestate.Written `json:"ours,omitempty"`   // what the machine's plugins render
+	Error            string                 `json:"error,omitempty"`
+}
+
+// serviceStepScript runs the step with the first of the versions in $3 that has it. Released versions do not: they exit
+// with 1 and print nothing.
+const serviceStepScript = `
+data=$1 runtime=$2 versions=$3
+shift 3
+for version in $versions; do
+  program=$data/versions/$version/fleet-plugins
+  [ -x "$program" ] || continue
+  out=$("$program" ` + ServiceVerb + ` --data "$data" --runtime "$runtime" "$@" </dev/null)
+  status=$?
+  [ "$status:$out" = 1: ] || { printf '%s' "$out"; exit "$status"; }
+done
+echo {}`
+
+// runServiceStep runs an action of ServiceVerb on the machine. `programs` is a space-separated list of versions.
+func (inst *Installation) runServiceStep(ctx context.Context, programs string, args ...string) (ServiceOutcome, error) {
+	var outcome ServiceOutcome
+	script := hostshell.Script{Body: serviceStepScript, Timeout: serviceTimeout,
+		Args: append([]string{inst.Dirs.Data, inst.Dirs.Runtime, programs}, args...)}
+	out, err := inst.Remote.RunOK(ctx, false, script)
+	if err == nil {
+		err = json.Unmarshal(out, &outcome)
+	}
+	if err != nil {
+		return outcome, fmt.Errorf("cannot update the service files: %w", err)
+	}
+	if outcome.Error != "" {
+		return outcome, fault.New(fault.Failure, "service_failed", "%s", outcome.Error)
+	}
+	return outcome, nil
+}
+
+// ApplyService replaces the service files with those of a version, if they differ, and warns if it has to keep the old
+// ones. If that version is too old to run the step, the version `fallback` runs it. The caller holds the lock.
+func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, fallback string) (ServiceOutcome, error) {
+	lostRecord := inst.Record == nil || inst.Record.DataDir == ""
+	if lostRecord || inst.Found.Latched { // a stopped agent applies its files when it is started
+		return ServiceOutcome{}, nil
+	}
+	local, isLocal := inst.Conn.(localConnection)
+	unattended := fmt.Sprintf("--unattended=%t", local.session != "")
+	outcome, err := inst.runServiceStep(ctx, req.Version+" "+fallback, unattended, "--manager", req.Manager, "apply", req.Version)
+	if err == nil && outcome.NeedsWorkstation && !isLocal {
+		outcome, err = inst.applyFromWorkstation(ctx, req, outcome)
+	}
+	if b := outcome.Outdated; b != nil {
+		inst.env.warn("%s; %s", b.Detail, fault.ForMachine(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
+	}
+	if err != nil || !outcome.Applied {
+		return outcome, err
+	}
+	inst.StopManager()
+	record, err := inst.ReadRecord(ctx)
+	inst.UseRecord(record)
+	return outcome, err
+}
+
+// applyFromWorkstation runs the step with the workstation's plugin. It returns onMachine if it cannot do better.
+func (inst *Installation) applyFromWorkstation(ctx context.Context, req ServiceRequest, onMachine ServiceOutcome) (ServiceOutcome, error) {
+	if inst.lacksRoot() && !inst.Facts.Sudo {
+		return onMachine, nil
+	}
+	launch := func(ctx context.Context, _, name string) (osservice.Manager, error) {
+		return inst.env.Launch(ctx, name)
+	}
+	change := &serviceChange{inst: inst, req: req, launch: launch, versions: []string{req.Version}, remote: true, ours: onMachine.Ours}
+	if err := change.render(ctx); err != nil {
+		if pluginUnavailable(err) {
+			return onMachine, nil
+		}
+		return ServiceOutcome{}, err
+	}
+	if onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, osservice.Hashes(change.next.Files)) {
+		return onMachine, nil // the workstation has another version of the plugin
+	}
+	return change.run(ctx)
+}
+
+// applyService runs ApplyService as a step. It lists the step only if there was something to do.
+func (c VersionChange) applyService(ctx context.Context, version, fallback string) (applied bool, err error) {
+	begin := time.Now()
+	outcome, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: version}, fallback)
+	step := wire.Step{Name: StepService, Status: wire.StepOK, MS: time.Since(begin).Milliseconds()}
+	switch {
+	case err != nil:
+		step.Status = wire.StepFailed
+		step.Detail = err.Error()
+	case outcome.Outdated != nil:
+		step.Status = wire.StepWarn
+		step.Detail = "kept the old service files"
+	case outcome.Applied:
+		step.Detail = "restarted with new service files"
+	default:
+		return false, nil
+	}
+	c.Progress.add(step)
+	return outcome.Applied, err
+}
+
+// undoInterruptedChange removes the recovery service that an interrupted step may have left.
+func (inst *Installation) undoInterruptedChange(ctx context.Context) error {
+	if _, err := inst.Remote.Stat(ctx, path.Join(inst.Dirs.Data, servicestate.JournalFile)); err != nil {
+		return nil
+	}
+	_, err := inst.runServiceStep(ctx, inst.Found.Current+" "+inst.Found.previous, "recover")
+	return err
+}

@@ -1,0 +1,249 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// changeTimeout limits one change of the files, including the restart and the check-in.
+const changeTimeout = 3 * time.Minute
+
+// run applies the layout that render has computed.
+func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
+	applied := servicestate.State{Version: c.req.Version, Written: osservice.Hashes(c.next.Files), Details: c.next.Spec.Details}
+	if err := c.compare(ctx); err != nil {
+		return ServiceOutcome{}, err
+	}
+	if !c.differs {
+		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
+			c.inst.env.Verbosef("%v", err)
+		}
+		return ServiceOutcome{}, nil
+	}
+	st, _ := c.inst.Status(ctx)
+	if why := c.limit(st.Sessions); why != nil {
+		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.ours}
+		return outcome, c.keep(ctx, why)
+	}
+	var j *journal
+	if !c.remote {
+		var err error
+		if j, err = c.startRecovery(ctx); err != nil {
+			return ServiceOutcome{}, err
+		}
+		if j.unprotected != nil && c.req.Unattended {
+			why := outdated("nothing could restore them after a power cut: "+j.unprotected.Error(), updateOverSSH)
+			return ServiceOutcome{Outdated: why}, errors.Join(c.keep(ctx, why), c.closeJournal(ctx, j))
+		}
+	}
+	failure := c.try(ctx, applied)
+	if failure == nil {
+		return ServiceOutcome{Applied: true}, c.closeJournal(ctx, j)
+	}
+	ctx = context.WithoutCancel(ctx)
+	if err := c.restore(ctx); err != nil { // the journal stays, so the recovery service tries again
+		return ServiceOutcome{}, fmt.Errorf("the new service files do not work: %w\ncannot restore the old ones: %w", failure, err)
+	}
+	failure = fmt.Errorf("restored the old service files, because the new ones do not work: %w", failure)
+	return ServiceOutcome{}, errors.Join(failure, c.closeJournal(ctx, j))
+}
+
+// keep records why the old files stay.
+func (c *serviceChange) keep(ctx context.Context, why *wire.Blocker) error {
+	state := c.state
+	state.Version = c.req.Version
+	state.Outdated = why
+	return c.inst.writeServiceState(ctx, state)
+}
+
+func (inst *Installation) writeServiceState(ctx context.Context, state servicestate.State) error {
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, servicestate.File), state.Encode(), 0o600, false)
+	return err
+}
+
+// try switches to the new layout, and returns nil once the agent has restarted and checked in.
+func (c *serviceChange) try(ctx context.Context, applied servicestate.State) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	// After an interruption, neither the old nor the new files may look edited.
+	both := c.state
+	both.Written = slices.Concat(osservice.Hashes(c.old.Files), c.state.Written, applied.Written)
+	both.Unproven = true
+	both.Outdated = nil
+	if err := c.inst.writeServiceState(ctx, both); err != nil {
+		return err
+	}
+	before, _ := c.inst.Status(ctx)
+	startedAtBoot := c.startsAtBoot(ctx, c.old)
+	if err := c.leave(ctx, c.old, c.next); err != nil {
+		return err
+	}
+	s, err := c.open(ctx, c.next)
+	if err != nil {
+		return err
+	}
+	defer c.inst.env.CloseManager(s.Manager)
+	if err := c.place(ctx, c.next, c.old); err != nil {
+		return err
+	}
+	if err := c.activate(ctx, s); err != nil {
+		return err
+	}
+	if err := c.inst.awaitRestart(ctx, before); err != nil {
+		return s.Failure(ctx, err.Error())
+	}
+	if st, err := s.Manager.Status(ctx, s.Host, s.Spec); err == nil && startedAtBoot && !st.AtBoot {
+		return errors.New("the service would no longer start at boot")
+	}
+	if c.switches() {
+		if err := c.inst.removeLimits(ctx); err != nil {
+			c.inst.env.Verbosef("%v", err)
+		}
+	}
+	return c.inst.writeServiceState(ctx, applied)
+}
+
+// restore returns to the old layout. It fails only if the files cannot be written, because the new plugin may be too
+// broken to stop its service, and the old service may not have worked either.
+func (c *serviceChange) restore(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	before, _ := c.inst.Status(ctx)
+	if err := c.leave(ctx, c.next, c.old); err != nil {
+		c.inst.env.Verbosef("cannot remove the new service: %v", err)
+	}
+	if err := errors.Join(c.place(ctx, c.old, c.next), c.inst.writeServiceState(ctx, c.state)); err != nil {
+		return err
+	}
+	s, err := c.open(ctx, c.old)
+	if err == nil {
+		defer c.inst.env.CloseManager(s.Manager)
+		err = c.activate(ctx, s)
+	}
+	if err == nil {
+		err = c.inst.awaitRestart(ctx, before)
+	}
+	if err != nil {
+		c.inst.env.warn("the agent has not checked in under the old service files either: %v", err)
+	}
+	return nil
+}
+
+func (c *serviceChange) startsAtBoot(ctx context.Context, l layout) bool {
+	s, err := c.open(ctx, l)
+	if err != nil {
+		return false
+	}
+	defer c.inst.env.CloseManager(s.Manager)
+	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
+	return err == nil && st.AtBoot
+}
+
+// leave unregisters the service `from`, unless `to` is the same service with other files.
+func (c *serviceChange) leave(ctx context.Context, from, to layout) error {
+	sameUnit := from.Record.Manager == to.Record.Manager && from.Record.Unit == to.Record.Unit
+	if sameUnit && maps.Equal(from.Spec.Details, to.Spec.Details) {
+		return nil
+	}
+	return c.unregister(ctx, from)
+}
+
+func (c *serviceChange) unregister(ctx context.Context, l layout) error {
+	s, err := c.open(ctx, l)
+	if err != nil {
+		return err
+	}
+	defer c.inst.env.CloseManager(s.Manager)
+	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
+		return err
+	}
+	if err := c.removeFiles(ctx, l.Files); err != nil {
+		return err
+	}
+	return s.Manager.Reload(ctx, s.Host, s.Spec)
+}
+
+func (c *serviceChange) removeFiles(ctx context.Context, files []sdk.File) error {
+	for _, f := range files {
+		if f.Content == nil { // edited
+			continue
+		}
+		if err := c.inst.Remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *serviceChange) writeFiles(ctx context.Context, files []sdk.File) error {
+	for _, f := range files {
+		if f.Content == nil { // edited
+			continue
+		}
+		if _, err := c.inst.writeFile(ctx, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// place writes the files and the record of a layout, and removes the files that only `replaced` has.
+func (c *serviceChange) place(ctx context.Context, l, replaced layout) error {
+	s := &osservice.Service{Spec: l.Spec, Write: c.inst.writeFile}
+	if err := errors.Join(s.WriteGuard(ctx), c.writeFiles(ctx, l.Files), s.WriteRecord(ctx, l.Record)); err != nil {
+		return err
+	}
+	dropped := slices.DeleteFunc(slices.Clone(replaced.Files), func(f sdk.File) bool { return hasPath(l.Files, f.Path) })
+	return c.removeFiles(ctx, dropped)
+}
+
+// activate makes the service manager use the files on the disk, now and at boot.
+func (c *serviceChange) activate(ctx context.Context, s *osservice.Service) error {
+	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
+		return err
+	}
+	if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
+		return err
+	}
+	if err := osservice.Flush(ctx, c.inst.Remote); err != nil {
+		return err
+	}
+	if err := s.Restart(ctx); err != nil {
+		return err
+	}
+	return s.AwaitRunning(ctx)
+}
+
+// awaitRestart waits until a process other than the one that reported `before` has checked in.
+func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentStatus) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	why := "the agent does not respond"
+	for pauses := agentPauses(); ; {
+		now, err := inst.Status(ctx)
+		switch {
+		case err != nil:
+		case before.StartedAt != nil && !now.RestartedSince(&before):
+			why = "the service manager did not restart the agent"
+		case now.LastCheck == nil:
+			why = "the agent has not checked in"
+		case !now.LastCheck.OK:
+			why = "the agent cannot check in: " + now.LastCheck.Error
+		default:
+			return nil
+		}
+		if pauses.Wait(ctx) != nil {
+			return errors.New(why)
+		}
+	}
+}

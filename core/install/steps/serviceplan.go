@@ -1,0 +1,276 @@
+package steps
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// layout is one way to register a service: a plugin, and the files that it renders.
+type layout struct {
+	Version string // the version that has the plugin
+	Spec    sdk.Spec
+	Record  wire.ServiceRecord
+	Files   []sdk.File
+}
+
+// serviceChange is one run of the service step.
+type serviceChange struct {
+	inst     *Installation
+	req      ServiceRequest
+	launch   func(ctx context.Context, version, name string) (osservice.Manager, error)
+	versions []string // the versions that may have written the old files, most likely first
+	remote   bool     // the step runs on the workstation, and must not trust the data directory
+	ours     []servicestate.Written
+
+	// Set by render.
+	state          servicestate.State
+	next           layout
+	sparesSessions bool
+
+	// Set by compare.
+	old     layout
+	edited  []string // files that differ between the versions, and that an administrator changed
+	differs bool
+}
+
+func (inst *Installation) lacksRoot() bool {
+	return inst.Scope == agentpath.System && inst.Facts.UID != 0
+}
+
+// pluginUnavailable reports whether err means that a plugin is absent or cannot be run here, as opposed to being faulty.
+func pluginUnavailable(err error) bool {
+	return slices.Contains([]string{plugin.CodeMissing, plugin.CodeNotTaken, plugin.CodeNotStarted}, fault.CodeOf(err))
+}
+
+func (c *serviceChange) switches() bool {
+	return c.req.Manager != "" && c.req.Manager != c.inst.Record.Manager
+}
+
+// open starts the plugin of a layout. The caller must close the service's Manager.
+func (c *serviceChange) open(ctx context.Context, l layout) (*osservice.Service, error) {
+	m, err := c.launch(ctx, l.Version, l.Record.Manager)
+	if err != nil {
+		return nil, err
+	}
+	s := c.inst.serviceOf(m)
+	s.Spec = l.Spec
+	return s, nil
+}
+
+// recorded returns the registered service's layout for the plugin of a version, without its files.
+func (c *serviceChange) recorded(version string) layout {
+	spec := c.inst.spec()
+	spec.Details = c.state.Details
+	return layout{Version: version, Spec: spec, Record: *c.inst.Record}
+}
+
+// render computes the new layout.
+func (c *serviceChange) render(ctx context.Context) (err error) {
+	if c.state, err = osservice.ReadState(ctx, c.inst.Remote, c.inst.Dirs.Data); err != nil {
+		return err
+	}
+	c.next = c.recorded(c.req.Version)
+	c.next.Record.Manager = cmp.Or(c.req.Manager, c.next.Record.Manager)
+	s, err := c.open(ctx, c.next)
+	if err != nil {
+		return err
+	}
+	defer c.inst.env.CloseManager(s.Manager)
+	found, err := s.Manager.Detect(ctx, s.Host)
+	if err != nil {
+		return err
+	}
+	if why := osservice.Unusable(found, c.inst.Scope); why != "" {
+		if c.switches() {
+			return osservice.NoManager(c.inst.Scope, []string{c.req.Manager + ": " + why}, UseUserScope)
+		}
+		// Detect can fail to see the running service manager, for example without sudo. Keep what the install found.
+		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.Record.StayWhenStopped, Details: c.state.Details}
+	}
+	// Sessions have their sockets in the runtime directory, so it stays, and /run/user needs lingering with any manager.
+	needsLinger := slices.Contains(c.inst.Record.Needs, sdk.NeedLinger)
+	found.Linger = found.Linger || (needsLinger && (!c.switches() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
+	s.Spec.Details = found.Details
+	rendered, err := s.Render(ctx)
+	c.next = layout{Version: c.req.Version, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
+	c.sparesSessions = found.SparesSessions
+	return err
+}
+
+// findOld returns the layout of the plugin that wrote the files on the disk, or else that of the first one that works.
+// It adds what each plugin renders to c.ours, because released installs recorded no hashes.
+func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
+	var best *layout
+	var failure error
+	for _, version := range c.versions {
+		l := c.recorded(version)
+		s, err := c.open(ctx, l)
+		if err != nil {
+			failure = err
+			continue
+		}
+		rendered, err := s.Render(ctx)
+		differ, _ := s.FilesDiffer(ctx)
+		c.inst.env.CloseManager(s.Manager)
+		if err != nil {
+			failure = err
+			continue
+		}
+		l.Files = rendered.Files
+		c.ours = append(c.ours, osservice.Hashes(l.Files)...)
+		if !differ {
+			return l, nil
+		}
+		best = cmp.Or(best, &l)
+	}
+	if best == nil {
+		return layout{}, failure
+	}
+	if len(c.state.Written) == 0 && best.Version != c.req.Version { // a released install wrote this, and it was edited since
+		c.state.Written = osservice.Hashes(best.Files)
+	}
+	return *best, nil
+}
+
+// compare finds out whether the files differ. If so, it sets the old layout to what is on the disk.
+func (c *serviceChange) compare(ctx context.Context) (err error) {
+	onDisk := map[string][]byte{}
+	read := func(files []sdk.File) error {
+		for _, f := range files {
+			if onDisk[f.Path], err = osservice.ReadFile(ctx, c.inst.Remote, f); errors.Is(err, sdk.ErrDenied) {
+				onDisk[f.Path] = c.presumed(f)
+			} else if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if err := read(c.next.Files); err != nil {
+		return err
+	}
+	dropsFile := slices.ContainsFunc(c.state.Written, func(w servicestate.Written) bool { return !hasPath(c.next.Files, w.Path) })
+	movesService := c.switches() || c.next.Record.Unit != c.inst.Record.Unit || c.movesDetails()
+	mustRestart := c.state.Unproven || movesService || dropsFile
+	isStale := func(f sdk.File) bool { return !bytes.Equal(onDisk[f.Path], f.Content) }
+	if !mustRestart && !slices.ContainsFunc(c.next.Files, isStale) {
+		return nil
+	}
+	if c.old, err = c.findOld(ctx); err != nil {
+		return err
+	}
+	if err := read(c.old.Files); err != nil {
+		return err
+	}
+	plan := planFiles(c.old.Files, c.next.Files, onDisk, c.state.Written, c.ours)
+	c.old.Files = plan.old
+	c.next.Files = plan.next
+	c.edited = plan.edited
+	c.differs = mustRestart || plan.differs
+	return nil
+}
+
+// movesDetails reports whether Detect now finds something else, such as another service directory.
+func (c *serviceChange) movesDetails() bool {
+	return len(c.state.Details) > 0 && !maps.Equal(c.state.Details, c.next.Spec.Details)
+}
+
+// presumed stands in for a file that only root can read.
+func (c *serviceChange) presumed(f sdk.File) []byte {
+	if c.state.Edited(f.Path, f.Content) { // fleet wrote something else
+		return nil
+	}
+	return f.Content
+}
+
+func hasPath(files []sdk.File, path string) bool {
+	return slices.ContainsFunc(files, func(f sdk.File) bool { return f.Path == path })
+}
+
+// filePlan is the result of planFiles.
+type filePlan struct {
+	old, next []sdk.File // an edited file that the new version does not change has no Content in either
+	edited    []string   // the edited files that the change would overwrite or remove
+	differs   bool
+}
+
+// planFiles decides what happens to each file. `written` is what fleet last wrote, and `ours` is what else it may have
+// written. A file that is missing or empty was not edited.
+func planFiles(old, next []sdk.File, onDisk map[string][]byte, written, ours []servicestate.Written) (p filePlan) {
+	isEdited := func(path string) bool {
+		have := servicestate.Of(path, onDisk[path])
+		return len(onDisk[path]) > 0 && !slices.Contains(written, have) && !slices.Contains(ours, have)
+	}
+	untouched := map[string]bool{}
+	for _, f := range next {
+		switch {
+		case bytes.Equal(onDisk[f.Path], f.Content):
+		case !isEdited(f.Path):
+			p.differs = true
+		case slices.Contains(written, servicestate.Of(f.Path, f.Content)):
+			untouched[f.Path] = true
+			f.Content = nil
+		default:
+			p.differs = true
+			p.edited = append(p.edited, f.Path)
+		}
+		p.next = append(p.next, f)
+	}
+	for _, f := range old {
+		if !hasPath(next, f.Path) {
+			p.differs = true
+			if isEdited(f.Path) {
+				p.edited = append(p.edited, f.Path)
+			}
+		}
+		if untouched[f.Path] {
+			f.Content = nil
+		} else if len(onDisk[f.Path]) > 0 {
+			f.Content = onDisk[f.Path]
+		}
+		p.old = append(p.old, f)
+	}
+	return p
+}
+
+// outdated returns the warning for a machine that keeps its old files.
+func outdated(why, remedy string) *wire.Blocker {
+	return &wire.Blocker{Code: wire.CodeServiceOutdated, Severity: wire.SeverityWarn, Detail: "the service still uses its old files, because " + why, Remedy: remedy}
+}
+
+// Remedies for wire.CodeServiceOutdated.
+const (
+	updateOverSSH   = "to apply the new ones, run over SSH: fleet update MACHINE; or run the bundle on the machine: sh fleet-join.sh"
+	updateWithSudo  = "to apply the new ones, let %s use sudo without a password, install this version of the plugin on your workstation, and run over SSH: fleet update MACHINE"
+	moveEditsAway   = "to apply the new ones, move the file away and run: fleet update MACHINE; without SSH, run: fleet restart MACHINE --or-order"
+	updateWhenFixed = "read the cause with fleet logs MACHINE, then run fleet update MACHINE with a version that works"
+)
+
+// limit returns the reason why the files must not be changed, or nil.
+func (c *serviceChange) limit(sessions int) *wire.Blocker {
+	needsRoot := slices.ContainsFunc(c.next.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
+	switch {
+	case len(c.edited) > 0:
+		return outdated(strings.Join(c.edited, " and ")+" was edited", moveEditsAway)
+	case !c.remote && (needsRoot || c.inst.lacksRoot()):
+		return outdated("only root can change them", fmt.Sprintf(updateWithSudo, c.inst.Facts.User))
+	case c.remote && !c.switches() && c.old.Record.Unit != c.next.Record.Unit: // only the old plugin can stop the old service
+		return outdated("the plugin renames a system service", "to apply the new ones, run fleet uninstall MACHINE, and install again")
+	case !c.sparesSessions && sessions > 0:
+		return outdated("a restart by "+c.next.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
+	}
+	return nil
+}

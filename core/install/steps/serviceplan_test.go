@@ -1,0 +1,74 @@
+package steps
+
+import (
+	"slices"
+	"testing"
+
+	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// unit returns one service file, or none for empty content.
+func unit(content string) []sdk.File {
+	if content == "" {
+		return nil
+	}
+	return []sdk.File{{Path: "/unit", Content: []byte(content)}}
+}
+
+func hashOf(content string) []servicestate.Written {
+	return []servicestate.Written{servicestate.Of("/unit", []byte(content))}
+}
+
+func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
+	for _, c := range []struct {
+		name                  string
+		onDisk, written, next string // the old plugin renders "v1"
+		differs, edited       bool
+		restores              string
+	}{
+		{"unchanged", "v1", "v1", "v1", false, false, "v1"},
+		{"new version", "v1", "v1", "v2", true, false, "v1"},
+		{"recorded hash of a pruned version", "v0", "v0", "v2", true, false, "v0"},
+		{"released install matches its plugin", "v1", "", "v2", true, false, "v1"},
+		{"released install was edited", "mine", "", "v2", true, true, "mine"},
+		{"edited, and the version changes it", "mine", "v1", "v2", true, true, "mine"},
+		{"edited, and the version does not change it", "mine", "v1", "v1", false, false, ""},
+		{"edited into the new content", "v2", "v1", "v2", false, false, "v2"},
+		{"moved away", "", "v1", "v2", true, false, "v1"},
+		{"dropped by the version", "v1", "v1", "", true, false, "v1"},
+		{"edited and dropped", "mine", "v1", "", true, true, "mine"},
+	} {
+		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, hashOf(c.written), hashOf("v1"))
+		if p.differs != c.differs || slices.Contains(p.edited, "/unit") != c.edited || string(p.old[0].Content) != c.restores {
+			t.Errorf("%s: got %+v", c.name, p)
+		}
+	}
+}
+
+func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
+	for _, c := range []struct {
+		name, scope, owner, unit string
+		uid, sessions            int
+		remote, kills, keeps     bool
+	}{
+		{name: "user service", scope: agentpath.User, uid: 7},
+		{name: "root's service", scope: agentpath.System, owner: "root"},
+		{name: "system service of another account", scope: agentpath.System, uid: 7, keeps: true},
+		{name: "root's file in user scope", scope: agentpath.User, owner: "root", uid: 7, keeps: true},
+		{name: "from the workstation", scope: agentpath.System, owner: "root", uid: 7, remote: true},
+		{name: "renamed from the workstation", scope: agentpath.System, uid: 7, remote: true, unit: "new", keeps: true},
+		{name: "renamed on the machine", scope: agentpath.User, uid: 7, unit: "new"},
+		{name: "sessions survive", scope: agentpath.User, uid: 7, sessions: 1},
+		{name: "sessions would die", scope: agentpath.User, uid: 7, sessions: 1, kills: true, keeps: true},
+	} {
+		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, remote: c.remote, sparesSessions: !c.kills,
+			next: layout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
+		if why := change.limit(c.sessions); (why != nil) != c.keeps {
+			t.Errorf("%s: got %+v", c.name, why)
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package steps
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// maxJournal limits the journal, in bytes.
+const maxJournal = 8 << 20
+
+// journal is the content of servicestate.JournalFile. It is written before the recovery service is registered, and
+// removed after that service, so whatever an interruption leaves can be found.
+type journal struct {
+	Old, Next layout
+	State     servicestate.State // before the change
+	Recovery  *layout            // nil if there is no recovery service
+	Changing  bool               // the agent's service may be neither the old one nor a proven new one
+
+	unprotected error // why no recovery service is running, or nil
+}
+
+func (c *serviceChange) journalFile() string {
+	return path.Join(c.inst.Dirs.Data, servicestate.JournalFile)
+}
+
+func (c *serviceChange) writeJournal(j *journal) error {
+	b, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(c.journalFile(), b, 0o600)
+}
+
+// startRecovery writes the journal and starts the recovery service. Starting it now, and not only at the next boot,
+// proves that it works, and covers a step that is killed.
+func (c *serviceChange) startRecovery(ctx context.Context) (*journal, error) {
+	j := &journal{Old: c.old, Next: c.next, State: c.state}
+	j.unprotected = c.registerRecovery(ctx, j)
+	j.Changing = j.unprotected == nil || !c.req.Unattended
+	return j, c.writeJournal(j)
+}
+
+func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	l := c.old
+	l.Spec.Name = strings.Replace(l.Spec.Name, "agent", "recovery", 1)
+	l.Spec.Argv = []string{program, ServiceVerb, "--data", l.Spec.DataDir, "--runtime", l.Spec.RuntimeDir, "watch"}
+	// The guard is next to the latch. It must not run, because it would count these starts as crashes of the agent.
+	l.Spec.Latch = path.Join(l.Spec.DataDir, agentpath.ServiceDir, agentpath.LatchFile)
+	s, err := c.open(ctx, l)
+	if err != nil {
+		return err
+	}
+	defer c.inst.env.CloseManager(s.Manager)
+	rendered, err := s.Render(ctx)
+	if err != nil {
+		return err
+	}
+	isShared := func(f sdk.File) bool { return hasPath(c.old.Files, f.Path) || hasPath(c.next.Files, f.Path) }
+	if rendered.Unit == c.old.Record.Unit || slices.ContainsFunc(rendered.Files, isShared) {
+		return errors.New("the plugin ignores Spec.Name, so it cannot register a second service")
+	}
+	l.Files = rendered.Files
+	j.Recovery = &l
+	if err := c.writeJournal(j); err != nil {
+		return err
+	}
+	if err := c.writeFiles(ctx, l.Files); err != nil {
+		return err
+	}
+	if err := c.activate(ctx, s); err != nil {
+		return err
+	}
+	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
+	if err == nil && !st.AtBoot {
+		err = fmt.Errorf("%s cannot start a service at boot", l.Record.Manager)
+	}
+	return err
+}
+
+// closeJournal marks a change as finished, and removes the recovery service. j can be nil.
+func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
+	if j == nil {
+		return nil
+	}
+	j.Changing = false
+	if err := c.writeJournal(j); err != nil {
+		return err
+	}
+	if j.Recovery != nil {
+		if err := c.unregister(ctx, *j.Recovery); err != nil {
+			c.inst.env.warn("cannot stop the service %s: %v", j.Recovery.Spec.Name, err)
+		}
+		if err := errors.Join(c.removeFiles(ctx, j.Recovery.Files), osservice.Flush(ctx, c.inst.Remote)); err != nil {
+			return err
+		}
+	}
+	return durable.Remove(c.journalFile())
+}
+
+// recover undoes an interrupted change, if there is one.
+func (c *serviceChange) recover(ctx context.Context) error {
+	b, err := durable.ReadPrivate(c.journalFile(), maxJournal)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var j journal
+	if json.Unmarshal(b, &j) != nil || c.inst.lacksRoot() { // the step writes no journal that would need root
+		return durable.Remove(c.journalFile())
+	}
+	if j.Changing {
+		undo := &serviceChange{inst: c.inst, launch: c.launch, old: j.Old, next: j.Next, state: j.State}
+		// Files that cut the power or killed the step must not be tried in a loop.
+		undo.state.Version = j.Next.Version
+		undo.state.Outdated = outdated("their replacement was interrupted", "to try again, run: fleet restart MACHINE --or-order")
+		c.inst.env.warn("restoring the old service files, because their replacement was interrupted")
+		if err := undo.restore(ctx); err != nil {
+			return err
+		}
+		c.inst.UseRecord(&j.Old.Record)
+	}
+	return c.closeJournal(ctx, &j)
+}
