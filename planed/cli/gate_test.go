@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -146,15 +147,22 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 		t.Fatal(err)
 	}
 	p.hup()
-	logged("version 1 of the gate material was retired", 1)
+	logged("the gate token file was reverted", 1)
 	if a, b := p.knock(second.Value), p.knock(first.Value); a != 400 || b != 401 {
 		t.Error(a, b)
 	}
 	if code := p.term(); code != 0 {
 		t.Fatal(code)
 	}
+	if valueOf(t, file) != second {
+		t.Error("the file was not repaired")
+	}
+	// Without its own copy of the current token, the plane must not fall back to the retired one.
+	if err := errors.Join(os.WriteFile(file, []byte(first.Line()), 0o600), os.Remove(filepath.Join(p.dir, "gate.pool"))); err != nil {
+		t.Fatal(err)
+	}
 	_, errOut, exit := planed(t, "serve", "--data", p.dir, "--listen", "127.0.0.1:0", "--gate-token-file", file)
-	if exit == 0 || !strings.Contains(errOut, "was retired") {
+	if exit == 0 || !strings.Contains(errOut, "was retired") || !strings.Contains(errOut, "gate new --version 3") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 	if log := p.log.String() + errOut; strings.Contains(log, first.Value) || strings.Contains(log, second.Value) {

@@ -44,6 +44,7 @@ const (
 	FilePace            = "pace.json"
 	FileReplicaKey      = "replica.key"
 	FileEdition         = "edition.json" // records which version of the shared files this replica has
+	FileGatePool        = "gate.pool"    // the gate tokens in use; replicas keep them in their database
 	FileSocket          = "admin.sock"
 )
 

@@ -4,19 +4,18 @@
 //
 // The token is in files on the host of the plane. Each file has one line with a version and a value. The plane
 // can always accept two values, so that machines do not have to change at the same moment in a rotation. A
-// version is accepted only if the rotation state allows it and one of the files contains it. An unreadable,
+// version is accepted only if the rotation state allows it and the plane holds it (see Material). An unreadable,
 // empty or malformed file is an error, both at the start and at a reload, and an unset value matches nothing
 // (R24, R26).
 //
 // Gate.Judge takes no lock and always compares both digests. Its duration therefore reveals neither
 // whether a value was nearly correct nor which of the two matched.
 //
-// The package must not depend on HTTP or stores.
+// The package must not depend on HTTP or on a particular store.
 package gatetoken
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -26,6 +25,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -51,8 +51,18 @@ func (t *token) holding() rotation.Holding {
 	return rotation.Holding{Version: t.version, Digest: t.value.Digest()}
 }
 
-func (t *token) line() []byte {
-	return []byte(wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}.Line())
+func (t *token) wire() wire.CredentialGate {
+	return wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}
+}
+
+func (t *token) line() []byte { return []byte(t.wire().Line()) }
+
+// equal accepts nil tokens.
+func (t *token) equal(other *token) bool {
+	if t == nil || other == nil {
+		return t == other
+	}
+	return t.holding() == other.holding()
 }
 
 // SchemaFile is the JSON schema name of File.
@@ -88,7 +98,7 @@ func read(path string) (*token, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the gate token in %s: %w", path, err)
 	}
-	return &token{g.Version, secret.Of(g.Value)}, nil
+	return tokenOf(g), nil
 }
 
 var errEmpty = errors.New("run planed gate new FILE to create a token")
@@ -99,6 +109,23 @@ type Files struct {
 	// untidy is true if the files on disk need cleaning up. Either a crash in Erase left the same token in both
 	// files, or this replica has not yet written the current tokens to disk.
 	untidy bool
+}
+
+func (f Files) tokens() []*token {
+	return slices.DeleteFunc([]*token{f.primary, f.secondary}, func(t *token) bool { return t == nil })
+}
+
+func (f Files) token(version int64) *token {
+	for _, t := range f.tokens() {
+		if t.version == version {
+			return t
+		}
+	}
+	return nil
+}
+
+func (f Files) same(other Files) bool {
+	return f.primary.equal(other.primary) && f.secondary.equal(other.secondary)
 }
 
 // Use describes the gate token that a request presented.
@@ -124,7 +151,8 @@ type Gate struct {
 	mu     sync.Mutex
 	loaded Files
 
-	now atomic.Pointer[accepted]
+	now        atomic.Pointer[accepted]
+	revertedAt atomic.Pointer[time.Time] // when the files last contained a retired token, or nil
 	// Refused counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
 	Refused Refusals
 }
@@ -178,26 +206,27 @@ func (g *Gate) Hold(f Files) {
 	g.loaded = f
 }
 
-func (g *Gate) tokens() []*token {
+func (g *Gate) files() Files {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.DeleteFunc([]*token{g.loaded.primary, g.loaded.secondary}, func(t *token) bool { return t == nil })
+	return g.loaded
 }
 
-func (g *Gate) token(version int64) *token {
-	for _, t := range g.tokens() {
-		if t.version == version {
-			return t
-		}
-	}
-	return nil
+// revertedFor is how long a reverted file is reported. The plane repairs the file, but configuration management is
+// likely to revert it again.
+const revertedFor = 24 * time.Hour
+
+// Reverted reports whether a retired token was recently written to the files. A reload with correct files resets it.
+func (g *Gate) Reverted() bool {
+	at := g.revertedAt.Load()
+	return at != nil && time.Since(*at) < revertedFor
 }
 
 // Apply updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token
 // file and the rotation state s allows its version.
 func (g *Gate) Apply(s rotation.State) (versions []int64) {
 	a := &accepted{retiring: s.Retiring(), target: s.Target()}
-	for _, t := range g.tokens() {
+	for _, t := range g.files().tokens() {
 		h := t.holding()
 		if !s.Accepts(h.Version, h.Digest) {
 			continue
@@ -242,111 +271,45 @@ func (g *Gate) Value() (v wire.CredentialGate, ok bool) {
 	if a.value == nil {
 		return v, false
 	}
-	return wire.CredentialGate{Version: a.value.version, Value: a.value.value.Reveal()}, true
+	return a.value.wire(), true
 }
 
-// Make returns the digest of the token with this version. If the files do not contain this token
-// yet, Make creates it in the secondary file.
-func (g *Gate) Make(version int64) (rotation.Holding, error) {
-	if t := g.token(version); t != nil {
-		return t.holding(), nil
+// Erase removes all versions except the given one from the files.
+func (g *Gate) Erase(keep int64) error {
+	only := Files{primary: g.files().token(keep)}
+	if only.primary == nil {
+		return fmt.Errorf("the plane does not hold version %d of the gate token", keep)
 	}
-	// If a crash interrupted an earlier call, the secondary file may already contain this version.
-	f, err := g.Read()
-	if err != nil {
-		return rotation.Holding{}, err
-	}
-	if f.secondary == nil || f.secondary.version != version {
-		t := &token{version, secret.New(prefix)}
-		if err := durable.WriteFile(g.secondary, t.line(), 0o600); err != nil {
-			return rotation.Holding{}, fmt.Errorf("cannot write the new gate token: %w", explainReadOnly(err))
-		}
-		if f, err = g.Read(); err != nil {
-			return rotation.Holding{}, err
-		}
-		if f.secondary == nil || f.secondary.version != version {
-			return rotation.Holding{}, errors.New("the new gate token was written to the secondary file, but is no longer there")
-		}
-	}
-	g.Hold(f)
-	return f.secondary.holding(), nil
-}
-
-// Load implements rotation.Material. It reads the token files.
-func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
-	f, err := m.Read()
-	if err != nil {
-		return primary, nil, nil, err
-	}
-	primary, secondary = f.Holdings()
-	return primary, secondary, func() { m.Hold(f) }, nil
-}
-
-// Material adapts a Gate to the rotation.Material interface.
-type Material struct {
-	*Gate
-	// Present sends a test request with the given token to the plane and reports whether the gate refused
-	// it.
-	Present func(ctx context.Context, value string) (refused bool, err error)
-}
-
-var _ rotation.Material = Material{}
-
-// Prove verifies that the plane rejects a retired token by sending a test request with it. If the token has
-// already been erased from the token files, no test is needed, because the plane accepts only tokens from those
-// files.
-func (m Material) Prove(ctx context.Context, retired int64) error {
-	t := m.token(retired)
-	if t == nil {
-		return nil
-	}
-	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
-	// token would pass this test.
-	if good, ok := m.Value(); ok {
-		refused, err := m.Present(ctx, good.Value)
-		if err != nil {
-			return err
-		}
-		if refused {
-			return fmt.Errorf("version %d is refused, but should be accepted", good.Version)
-		}
-	}
-	refused, err := m.Present(ctx, t.value.Reveal())
-	if err != nil {
+	if err := g.write(only); err != nil {
 		return err
 	}
-	if !refused {
-		return fmt.Errorf("version %d is still accepted", retired)
-	}
+	g.Hold(only)
 	return nil
 }
 
-// Erase removes all versions except the given one from the files. If the
-// secondary file has that version, Erase first copies it to the primary file and then deletes the
-// secondary file. A crash between the two steps is harmless, because a secondary file that equals the
-// primary one is ignored.
-func (g *Gate) Erase(keep int64) error {
-	t := g.token(keep)
-	if t == nil {
-		return fmt.Errorf("version %d of the gate token is in neither the primary nor the secondary token file", keep)
-	}
-	f, err := g.Read()
-	if err != nil {
+// write updates the token files that differ from f. After a crash between the two files, the secondary one is
+// outdated, or equals the primary one and is ignored.
+func (g *Gate) write(f Files) error {
+	if err := writeToken(g.primary, f.primary); err != nil {
 		return err
 	}
-	if f.primary.version != keep {
-		if err := durable.WriteFile(g.primary, t.line(), 0o600); err != nil {
-			return fmt.Errorf("cannot write the gate token: %w", explainReadOnly(err))
-		}
+	if f.secondary != nil {
+		return writeToken(g.secondary, f.secondary)
 	}
 	// A crash may have left a temporary copy of either file.
 	if err := errors.Join(durable.Remove(g.secondary), durable.SweepFile(g.secondary), durable.SweepFile(g.primary)); err != nil {
 		return fmt.Errorf("cannot remove the retired gate token: %w", explainReadOnly(err))
 	}
-	if f, err = g.Read(); err != nil {
-		return err
+	return nil
+}
+
+func writeToken(path string, t *token) error {
+	if found, err := read(path); err == nil && found.equal(t) {
+		return nil
 	}
-	g.Hold(f)
+	if err := durable.WriteFile(path, t.line(), 0o600); err != nil {
+		return fmt.Errorf("cannot write the new gate token: %w", explainReadOnly(err))
+	}
 	return nil
 }
 

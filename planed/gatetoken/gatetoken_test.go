@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -205,18 +206,13 @@ func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 func TestMakeTwiceReturnsSameToken(t *testing.T) { // R26
 	p, s := paths(t)
 	write(t, p, line("1", oldValue))
-	g := New(p, "")
-	f, err := g.Read()
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.Hold(f)
+	g := Material{Gate: New(p, ""), Pool: FilePool(p + ".pool")}
 	first, err := g.Make(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	// After a crash, another process finds the same value.
-	other := New(p, s)
+	other := Material{Gate: New(p, s), Pool: g.Pool}
 	again, err := other.Make(2)
 	if err != nil || again != first {
 		t.Fatalf("%+v after %+v: %v", again, first, err)
@@ -330,4 +326,61 @@ func BenchmarkJudge(b *testing.B) {
 			b.Fatal("refused")
 		}
 	}
+}
+
+func TestChooseKeepsTokensInUse(t *testing.T) { // R26
+	v := map[int64]*token{0: nil}
+	for version := int64(1); version <= 4; version++ {
+		v[version] = &token{version, secret.New(prefix)}
+	}
+	idle := rotation.State{Version: 2, Digest: v[2].value.Digest(), High: 2}
+	manual := rotation.State{Version: 2, Digest: v[2].value.Digest(), Second: 3, SecondDigest: v[3].value.Digest(), High: 3}
+	running := idle
+	running.High = 3
+	running.Run = &rotation.Run{From: 2, FromDigest: idle.Digest, To: 3, ToDigest: manual.SecondDigest, Step: "roll"}
+	for name, test := range map[string]struct {
+		state       rotation.State
+		found, want [2]int64
+		pool        []int64
+		edited      bool
+	}{
+		"unchanged":                         {idle, [2]int64{2}, [2]int64{2}, []int64{2}, false},
+		"reverted":                          {idle, [2]int64{1}, [2]int64{2}, []int64{2}, true},
+		"both files reverted":               {idle, [2]int64{1, 2}, [2]int64{2}, []int64{2}, true},
+		"retired secondary":                 {idle, [2]int64{2, 1}, [2]int64{2}, []int64{2}, true},
+		"reverted during a rotation":        {running, [2]int64{1, 3}, [2]int64{2, 3}, []int64{2, 3}, true},
+		"secondary lost during a rotation":  {running, [2]int64{2}, [2]int64{2, 3}, []int64{2, 3}, true},
+		"replaced after a leak":             {running, [2]int64{4, 1}, [2]int64{4}, []int64{2, 3, 4}, true},
+		"new secondary":                     {idle, [2]int64{2, 3}, [2]int64{2, 3}, []int64{2, 3}, false},
+		"swapped":                           {manual, [2]int64{3, 2}, [2]int64{3, 2}, []int64{2, 3}, true},
+		"replica missed a new secondary":    {manual, [2]int64{2}, [2]int64{2, 3}, []int64{2, 3}, false},
+		"restored before the next rotation": {running, [2]int64{3, 4}, [2]int64{4}, []int64{3, 4}, true},
+		"restored and reverted":             {idle, [2]int64{1}, [2]int64{4}, []int64{4}, true},
+		"current token lost":                {idle, [2]int64{1}, [2]int64{}, nil, true},
+	} {
+		var pool []*token
+		for _, version := range test.pool {
+			pool = append(pool, v[version])
+		}
+		got := choose(test.state, Files{primary: v[test.found[0]], secondary: v[test.found[1]]}, pool, test.edited)
+		if !got.same(Files{primary: v[test.want[0]], secondary: v[test.want[1]]}) {
+			t.Errorf("%s: got %v and %v, want versions %v", name, got.primary, got.secondary, test.want)
+		}
+	}
+}
+
+func FuzzPoolFile(f *testing.F) {
+	f.Add(line("1", oldValue) + "torn")
+	f.Add("\x00\n\n")
+	f.Fuzz(func(t *testing.T, content string) {
+		path := filepath.Join(t.TempDir(), "pool")
+		write(t, path, content[:min(len(content), maxPoolFile/2)])
+		inUse := &token{1, secret.Of(newValue)}
+		for _, add := range [][]*token{{inUse}, nil} {
+			pool, err := FilePool(path).exchange(t.Context(), rotation.State{}, add)
+			if err != nil || !slices.ContainsFunc(pool, inUse.equal) {
+				t.Fatalf("the pool lost the token in use: %v", err)
+			}
+		}
+	})
 }

@@ -25,9 +25,9 @@
 // p accepts. P(m) is the version that m presented last. It is written durably to m's row before m gets
 // its answer.
 //
-//   - A(p) depends only on the state (State.Accepts) and on the values in the files of p. After a crash, a
+//   - A(p) depends only on the state (State.Accepts) and on the values that p holds. After a crash, a
 //     plane therefore accepts what it accepted before. If an old deployment restores an old file, the plane
-//     still refuses the retired version in it, and says why.
+//     still refuses the retired version in it, keeps the current one, and reports the file.
 //   - Machines are told about the new version only once the roll step has begun. That step begins when
 //     every live plane has reported that it accepts both values, so the next plane that a machine asks
 //     accepts both. A plane that starts later reads the same state before it listens, and does not

@@ -14,11 +14,15 @@ import (
 // waitsForNotifier starts the entry of admin.Replica.Waiting for a failing notifier. Released replicas write the same text.
 const waitsForNotifier = "its notification program: "
 
+// waitsForGateSource is the entry of admin.Replica.Waiting for a reverted gate token file.
+const waitsForGateSource = "an update of the deployment that reverted its gate token file"
+
 // addHostFacts implements api.Config.AddHostFacts.
 func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.Backup = s.lastBackup()
 	doc.LowDisk = s.lowDisk()
 	doc.CannotNotify = s.cannotNotify()
+	doc.GateReverted = (s.gate != nil && s.gate.Reverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
 }
 
 // lastBackup returns nil if the administrator arranges the backups.
@@ -49,8 +53,12 @@ func (s *Server) cannotNotify() bool {
 	if s.replica == nil {
 		return s.notifier != nil && s.notifier.Failure() != ""
 	}
-	isNotifier := func(reason string) bool { return strings.HasPrefix(reason, waitsForNotifier) }
-	return slices.ContainsFunc(s.replica.Replicas(), func(r admin.Replica) bool {
-		return r.State == admin.ReplicaServing && slices.ContainsFunc(r.Waiting, isNotifier)
+	return s.anyReplicaWaitsFor(waitsForNotifier)
+}
+
+func (s *Server) anyReplicaWaitsFor(prefix string) bool {
+	matches := func(reason string) bool { return strings.HasPrefix(reason, prefix) }
+	return s.replica != nil && slices.ContainsFunc(s.replica.Replicas(), func(r admin.Replica) bool {
+		return r.State == admin.ReplicaServing && slices.ContainsFunc(r.Waiting, matches)
 	})
 }

@@ -11,9 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/gatetoken"
 	"fleet.example/fleet/planed/replica"
-	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store/postgres"
 )
 
@@ -89,18 +87,6 @@ func (s *Server) relogin() {
 	s.opts.Log.Info("connection string reloaded")
 }
 
-// share wraps a material so that it stays in sync with the other replicas.
-func (s *Server) share(m rotation.Material) rotation.Material {
-	g, ok := m.(gatetoken.Material)
-	if !ok {
-		return s.replica.files.Material(m)
-	}
-	return gatetoken.Shared{Material: g, Store: s.store, Log: s.opts.Log,
-		Pool: func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error) {
-			return replica.Update(ctx, s.replica.Board, "gate", change)
-		}}
-}
-
 func (s *Server) catchUp(ctx context.Context) error {
 	if err := s.replica.files.Follow(ctx); err != nil {
 		return err
@@ -140,6 +126,9 @@ func (s *Server) describe() admin.Replica {
 	}
 	if s.notifier != nil && s.notifier.Failure() != "" {
 		r.Waiting = append(r.Waiting, waitsForNotifier+s.notifier.Failure())
+	}
+	if s.gate != nil && s.gate.Reverted() {
+		r.Waiting = append(r.Waiting, waitsForGateSource)
 	}
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()

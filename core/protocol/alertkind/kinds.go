@@ -21,6 +21,7 @@ var Kinds = []Kind{
 	{Name: "old_backup", describe: oldBackup},
 	// This message arrives when the program works again, and tells people that they may have missed others.
 	{Name: "cannot_notify", Critical: true, Delay: time.Hour, describe: cannotNotify},
+	{Name: "gate_reverted", describe: gateReverted},
 	{Name: "expiring", Notice: OwnEvents, count: func(doc *wire.Overview) int { return len(doc.Expiring) }},
 	{Name: KeyEnds, Notice: StartOnly, describe: endingKeys},
 
@@ -97,6 +98,14 @@ func cannotNotify(doc *wire.Overview, _ time.Time) []Problem {
 	}
 	return one("the plane has failed to send notifications", showStatus,
 		OnPlaneHost(remedy.Fixes, "after fixing the cause, to retry at once", "systemctl restart planed"))
+}
+
+func gateReverted(doc *wire.Overview, _ time.Time) []Problem {
+	if !doc.GateReverted {
+		return nil
+	}
+	return one("the gate token file was reverted to a retired version; the plane keeps the current token",
+		OnPlaneHost(remedy.Fixes, "after updating or removing the old copy in your configuration management", "systemctl reload planed"))
 }
 
 func endingKeys(doc *wire.Overview, _ time.Time) (all []Problem) {

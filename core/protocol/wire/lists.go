@@ -134,6 +134,8 @@ type Overview struct {
 	LowDisk *LowDisk `json:"low_disk,omitempty"`
 	// CannotNotify means that the last run of the program of --notify has failed.
 	CannotNotify bool `json:"cannot_notify,omitempty"`
+	// GateReverted means that a retired token was recently written to the gate token file. The plane keeps its current token.
+	GateReverted bool `json:"gate_reverted,omitempty"`
 }
 
 // ExpiringKey says when a key of a limited person ends.

@@ -1,0 +1,227 @@
+package gatetoken
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/rotation"
+)
+
+// Material implements rotation.Material and rotation.Follower for a Gate.
+//
+// Invariant: the plane never loses a token that the rotation state accepts, whatever happens to the token files.
+// A token is in the pool before its digest is in the state, and stays there until it is retired.
+//
+// The state decides which tokens exist, and the files are rewritten to match. The files override the state in only
+// two cases: they contain a version that is new to the plane, or an operator swapped or removed current tokens
+// outside a rotation and reloaded the plane.
+type Material struct {
+	*Gate
+	Store rotation.Store
+	Pool  Pool
+	Log   hclog.Logger
+	// Replica means that other processes may have changed the state while this one was stopped.
+	Replica bool
+	// Present sends a test request with the given token to the plane and reports whether the gate refused it.
+	Present func(ctx context.Context, value string) (refused bool, err error)
+}
+
+var _ rotation.Material = Material{}
+
+// isRetired reports whether the state has used up t's version, and has no further need for t.
+func isRetired(s rotation.State, t *token) bool {
+	unrecorded := s.Running() && s.Run.To == t.version && s.Run.ToDigest.IsZero()
+	return t.version <= s.High && !unrecorded && !slices.Contains(s.Kept(), t.holding())
+}
+
+// hasRetired reports whether the files contain a token that an earlier rotation retired.
+func (f Files) hasRetired(s rotation.State) bool {
+	return slices.ContainsFunc(f.tokens(), func(t *token) bool {
+		narrowing := s.Running() && t.version == s.Retiring()
+		return isRetired(s, t) && !narrowing
+	})
+}
+
+// ahead reports whether the files contain a version newer than any that the rotation state has seen.
+func (f Files) ahead(s rotation.State) bool {
+	return slices.ContainsFunc(f.tokens(), func(t *token) bool { return t.version > s.High })
+}
+
+// arrange picks the primary and secondary token for state s. ok is false if an accepted token is missing.
+func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
+	for _, h := range s.Kept() {
+		i := slices.IndexFunc(tokens, func(t *token) bool { return t.holding() == h })
+		switch {
+		case i < 0 && s.Accepts(h.Version, h.Digest):
+			return f, false
+		case i < 0:
+		case f.primary == nil:
+			f.primary = tokens[i]
+		default:
+			f.secondary = tokens[i]
+		}
+	}
+	return f, f.primary != nil
+}
+
+// choose returns the tokens that the state should adopt at a start or reload. The result is empty if all are retired.
+func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
+	usable := found
+	if found.secondary != nil && isRetired(s, found.secondary) {
+		usable.secondary = nil
+	}
+	current, complete := arrange(s, pool)
+	switch {
+	case found.primary.version > s.High:
+		return usable
+	case s.Running(), isRetired(s, found.primary): // the files cannot decide
+	case !complete:
+		return usable
+	case usable.same(found) && (edited || found.ahead(s)):
+		return found
+	}
+	if complete {
+		return current
+	}
+	if len(pool) == 0 {
+		return Files{}
+	}
+	// The store was restored from a backup whose token is gone. The newest token is the one that machines use.
+	return Files{primary: slices.MaxFunc(pool, func(a, b *token) int { return cmp.Compare(a.version, b.version) })}
+}
+
+// Load implements rotation.Material. If the files are outdated, it returns the plane's current tokens instead.
+func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+	ctx := context.Background()
+	found, err := m.Read()
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	s, err := m.Store.RotationState(ctx, wire.MaterialGate)
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	held := m.files()
+	pool, err := m.Pool.exchange(ctx, s, append(held.tokens(), found.tokens()...))
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	edited := m.edited(s, found, held)
+	use := choose(s, found, pool, edited)
+	if use.primary == nil {
+		return primary, nil, nil, fmt.Errorf("version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
+			found.primary.version, m.primary, s.High+1)
+	}
+	m.revertedAt.Store(nil)
+	if edited && found.hasRetired(s) {
+		m.noteReverted(s, found)
+	} else if !use.same(found) {
+		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens", "found", found.primary.version, "current", s.Target())
+	}
+	primary, secondary = use.Holdings()
+	return primary, secondary, func() { m.Hold(found) }, nil
+}
+
+// edited reports whether someone other than the plane changed the files since it held their tokens.
+func (m Material) edited(s rotation.State, found, held Files) bool {
+	switch {
+	case held.primary == nil: // the process is starting
+		return !m.Replica
+	case found.same(held):
+		return false
+	case held.untidy: // the plane could not write the files, so only the end of a manual rotation counts
+		return found.secondary == nil && found.primary.version == max(s.Version, s.Second)
+	}
+	return true
+}
+
+func (m Material) noteReverted(s rotation.State, found Files) {
+	if !m.Reverted() {
+		m.Log.Warn("the gate token file was reverted to a retired version; keeping the current token",
+			"file", m.primary, "found", found.primary.version, "current", s.Target(), "next_free_version", s.High+1)
+	}
+	m.revertedAt.Store(new(time.Now()))
+}
+
+// Make implements rotation.Material. It prefers a token that an operator has put into the files. All replicas
+// choose the token that reached the pool first.
+func (m Material) Make(version int64) (rotation.Holding, error) {
+	found, err := m.Read()
+	if err != nil {
+		return rotation.Holding{}, err
+	}
+	made, err := m.Pool.offer(context.Background(), cmp.Or(found.token(version), &token{version, secret.New(prefix)}))
+	if err != nil {
+		return rotation.Holding{}, err
+	}
+	// Write the file now, so that a read-only directory stops the rotation while it can still be aborted.
+	if found.token(version) == nil && cmp.Or(found.secondary, made).version <= version {
+		err = writeToken(m.secondary, made)
+	}
+	return made.holding(), err
+}
+
+// Follow implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
+// The write error surfaces later, when Erase runs.
+func (m Material) Follow(ctx context.Context, s rotation.State) error {
+	held := m.files()
+	pool, err := m.Pool.exchange(ctx, s, held.tokens())
+	if err != nil {
+		return err
+	}
+	want, ok := arrange(s, pool)
+	if !ok {
+		return errors.New("no replica has shared the current gate token")
+	}
+	found, _ := m.Read() // unreadable files count as empty
+	reverted := !held.untidy && !found.same(held) && found.hasRetired(s)
+	if reverted {
+		m.noteReverted(s, found)
+	} else if want.same(held) {
+		return nil
+	}
+	if found.ahead(s) {
+		want.untidy = true // an operator has added a new token, but has not reloaded the plane yet
+	} else if err := m.write(want); err != nil {
+		m.Log.Error("cannot write the gate token", "error", err.Error())
+		want.untidy = true
+	}
+	m.Hold(want)
+	return nil
+}
+
+// Prove verifies that the plane rejects a retired token by sending a test request with it. A token that has
+// already been erased needs no test, because the plane accepts only tokens that it holds.
+func (m Material) Prove(ctx context.Context, retired int64) error {
+	t := m.files().token(retired)
+	if t == nil {
+		return nil
+	}
+	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
+	// token would pass this test.
+	if good, ok := m.Value(); ok {
+		refused, err := m.Present(ctx, good.Value)
+		if err != nil {
+			return err
+		}
+		if refused {
+			return fmt.Errorf("version %d is refused, but should be accepted", good.Version)
+		}
+	}
+	refused, err := m.Present(ctx, t.value.Reveal())
+	if err != nil {
+		return err
+	}
+	if !refused {
+		return fmt.Errorf("version %d is still accepted", retired)
+	}
+	return nil
+}
