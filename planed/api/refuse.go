@@ -74,6 +74,9 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusConflict, detail(wire.CodeConflict)
 	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "check its progress with fleet rotate gate --status, or cancel it with fleet rotate gate --abort"}
+	case errors.Is(err, machine.ErrCloneSuspected):
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
+			Hint: "shut down the copy, then rotate the machine by name, without --older-than"}
 	case errors.Is(err, store.ErrLastOwner):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "invite another owner first: fleet person add NAME --role owner --out FILE"}

@@ -2,12 +2,16 @@ package machine
 
 import (
 	"cmp"
+	"errors"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machinecred"
 )
+
+// ErrCloneSuspected refuses a scheduled rotation, which would give the identity to whichever copy checks in first.
+var ErrCloneSuspected = errors.New("two hosts seem to share this machine's identity, so it is not rotated by age")
 
 // Wish is a request for a machine to run its probes, upload its log or rotate its credential.
 type Wish struct {
@@ -47,6 +51,9 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 		// treat it as old.
 		if age := now.Sub(r.IssuedAt); age >= 0 && age < w.OlderThan {
 			return nil, nil
+		}
+		if r.CloneSuspected {
+			return nil, ErrCloneSuspected
 		}
 	}
 	// The machine sends this time back to identify the request, so it is truncated

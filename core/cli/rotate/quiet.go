@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 )
 
@@ -56,7 +57,11 @@ func (l *failureLog) around(do fanout.Do) fanout.Do {
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.lines = append(l.lines, one.Label()+": "+phrase.Clean(err.Error()))
+			line := one.Label() + ": " + phrase.Clean(err.Error())
+			if f := fault.Of(err); f.Code == wire.ConcernClone { // the summary has no other way to the remedy
+				line += "; " + f.Hint
+			}
+			l.lines = append(l.lines, line)
 		}
 		return outcome, err
 	}

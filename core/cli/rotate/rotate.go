@@ -46,6 +46,9 @@ func rotateCommand() *command.Command {
 The old secret works until the machine uses the new one. An absent or stopped machine rotates
 when it is back. A second request joins the first, so the command can run from cron.
 
+A rotation locks out one of two hosts that share an identity. A suspected clone therefore
+fails, unless you name it and omit --older-than.
+
 --kind mtls changes machines to client certificates. The plane issues them for a few hours at a
 time, and the private key never leaves the machine. --kind bearer changes machines back to a
 secret. The old credential works until the new one does.
@@ -103,7 +106,12 @@ func runRotate(ctx context.Context, c *factory.Call, opts rotateOptions) error {
 	if err != nil {
 		return err
 	}
+	clones, err := unnamedClones(ctx, c.Call, client, selection)
+	if err != nil {
+		return err
+	}
 	r := &credentialRotation{
+		clones: clones,
 		opts:   opts,
 		client: client,
 		fetch:  planeops.NewFetcher(client, selection, machines),
@@ -117,17 +125,38 @@ func runRotate(ctx context.Context, c *factory.Call, opts rotateOptions) error {
 	return err
 }
 
+// unnamedClones returns the IDs of the suspected clones that the command line does not name one by one.
+func unnamedClones(ctx context.Context, c *command.Call, client *planeclient.Client, selection *fanout.Selection) (map[string]bool, error) {
+	if fanout.NamesOne(c) {
+		return nil, nil
+	}
+	clones := map[string]bool{}
+	_, err := client.EachMachine(ctx, wire.MachineFilter{Selector: selection.Selector()}, func(m wire.Machine, _ int) error {
+		named := slices.Contains(c.Args, m.ID) || slices.Contains(c.Args, m.Name)
+		if m.CloneSuspected && !named {
+			clones[m.ID] = true
+		}
+		return nil
+	})
+	return clones, err
+}
+
 // credentialRotation holds the state of a running fleet rotate command.
 type credentialRotation struct {
 	opts   rotateOptions
 	client *planeclient.Client
 	fetch  planeops.Fetcher
-	slots  chan struct{} // semaphore that limits concurrent requests to askAtOnce
+	clones map[string]bool // see unnamedClones
+	slots  chan struct{}   // semaphore that limits concurrent requests to askAtOnce
 }
 
 // rotateOne asks a single machine to rotate its credential and, with --wait, waits until it has done so.
 func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	failed := fanout.Outcome{Status: wire.StatusFailed}
+	if r.clones[one.ID] {
+		return failed, fault.New(fault.Refused, wire.ConcernClone, "skipped, because two hosts seem to share its identity").
+			WithHint("shut down the copy, then run: fleet rotate %s", command.Quote(one.ID))
+	}
 	m, err := r.request(ctx, one.ID)
 	if err != nil {
 		return failed, err
@@ -150,7 +179,8 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	}
 
 	answered := func(m wire.Machine) bool { return !isPending(m, asked) }
-	poll := func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, one.ID) }
+	before := m
+	poll := func(ctx context.Context) (wire.Machine, error) { return r.poll(ctx, before) }
 	m, err = planeops.Until(ctx, m, answered, "rotated", r.opts.timeout, poll)
 	switch {
 	case err == nil && r.opts.kind != "" && m.Credential.Kind != r.opts.kind:
@@ -166,6 +196,18 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 		err = awayError{err}
 	}
 	return unrotated(m, asked), err
+}
+
+// poll returns a record of the machine that is not older than `before`, which contains the request. The shared list
+// can predate the request, and would then make it look answered.
+func (r *credentialRotation) poll(ctx context.Context, before wire.Machine) (wire.Machine, error) {
+	m, err := r.fetch(ctx, before.ID)
+	was, is := before.Credential.IssuedAt, m.Credential.IssuedAt
+	reissued := was != nil && is != nil && is.After(was.Time)
+	if err != nil || reissued || isPending(m, before.Requests.Rotate) {
+		return m, err
+	}
+	return r.client.Machine(ctx, before.ID)
 }
 
 // cannotRotate reports whether a machine needs a person before it can rotate.
