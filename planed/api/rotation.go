@@ -247,7 +247,9 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rotation.State, recent time.Time) error {
 	full := errors.New("enough")
 	err := a.Store.EachMachine(ctx, func(r *machine.Row) error {
-		if s.Moved(r.Holds(doc.Kind)) && !r.UsesOf(doc.Kind).Last.After(recent) {
+		used := r.UsesOf(doc.Kind).Last
+		usesBoth := used.After(recent) && used.After(r.LastCheck)
+		if s.Moved(r.Holds(doc.Kind)) && !usesBoth {
 			return nil
 		}
 		if len(doc.Stragglers) == rotation.MaxNamed {
