@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 
@@ -40,7 +39,7 @@ func (l *Loop) countUnanswered(err error) {
 // details.
 func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	l.mu.Lock()
-	client = l.preferMutual(client)
+	f, ok := l.preferMutual(client).(credential.Fetcher)
 	cred, want, seekStatement, askPrevious := l.answered, l.want, l.seekStatement, l.askPrevious
 	l.seekStatement, l.askPrevious = false, false
 	l.mu.Unlock()
@@ -48,14 +47,14 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	defer cancel()
 	var moved bool
 	var err error
-	f, ok := client.(credential.Fetcher)
 	switch {
 	case askPrevious:
 		moved, err = l.askPreviousPlane(ctx)
 	case !ok:
 		return
 	case seekStatement:
-		moved, err = l.Store.SeekPlane(ctx, f, l.tryPlane)
+		p, _ := l.Store.Plane()
+		moved, err = l.seekPlane(ctx, p, client)
 	case l.diskForgets(): // the plane must not count on the move
 		return
 	default:
@@ -81,24 +80,22 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	}
 	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
 	// be fetched without it.
-	var client Plane
-	switch h := l.likely(); {
-	case h != nil:
-		client, err = l.MutualTLS.Dial(*before, nil, listener(h.URL, before), func() *tls.Certificate { return h.TLS })
-	case !l.Store.TrustsPrevious():
-		return false, nil
-	default:
-		client, err = l.Dial(*before, nil)
+	if !l.Store.TrustsPrevious() {
+		return l.seekPlane(ctx, before, nil)
 	}
+	bearer, err := l.Dial(*before, nil)
 	if err != nil {
 		return false, err
 	}
-	defer client.Close()
-	f, ok := client.(credential.Fetcher)
-	if !ok {
-		return false, nil
-	}
-	return l.Store.SeekPlane(ctx, f, l.tryPlane)
+	defer bearer.Close()
+	return l.seekPlane(ctx, before, bearer)
+}
+
+// seekPlane asks the plane p for newer signed statements, with each credential in turn.
+func (l *Loop) seekPlane(ctx context.Context, p *credential.Plane, bearer Plane) (moved bool, err error) {
+	each := l.fallbackAt(p, bearer)
+	defer each.close()
+	return l.Store.SeekPlane(ctx, each, l.tryPlane)
 }
 
 // likely returns the certificate that the plane has last accepted, or else the one that the machine would present. It

@@ -12,9 +12,8 @@ import (
 // whether an outdated gate token caused the refusal.
 func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.mu.Lock()
-	client = l.preferMutual(client)
+	f, ok := l.preferMutual(client).(credential.Fetcher)
 	l.mu.Unlock()
-	f, ok := client.(credential.Fetcher)
 	if !ok {
 		return
 	}
@@ -30,7 +29,10 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.seekStatement = unauthorizedCheck
 	l.mu.Unlock()
 	if unauthorizedCheck {
-		moved, err = l.Store.SeekGate(ctx, f)
+		p, _ := l.Store.Plane()
+		each := l.fallbackAt(p, client)
+		defer each.close()
+		moved, err = l.Store.SeekGate(ctx, each)
 		l.mu.Lock()
 		l.deleted = revoked(err, l.Store.Machine())
 		l.mu.Unlock()
