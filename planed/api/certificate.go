@@ -69,7 +69,7 @@ func (a *API) certify(c *call) error {
 	if did.Standing == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
-	if err := standing(did.Standing, id); err != nil {
+	if err := a.verdict(c, did.Standing, id); err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}

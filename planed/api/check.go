@@ -89,7 +89,7 @@ func (a *API) check(c *call) error {
 	case machinecred.Next:
 		a.metrics.confirmed.Inc()
 	default:
-		return standing(did.Standing, id)
+		return a.verdict(c, did.Standing, id)
 	}
 	a.metrics.skewed(check.Mark.Clock, now)
 
@@ -133,6 +133,15 @@ func (a *API) check(c *call) error {
 	c.w.Write(b)
 	c.made = b
 	return nil
+}
+
+// verdict is like standing, for the requests with which a rejected machine tries to return. It records an outdated
+// credential. If that fails, the machine's next request repeats it.
+func (a *API) verdict(c *call, s machinecred.Standing, id string) error {
+	if s == machinecred.Behind || s == machinecred.Barred {
+		a.Store.NoteBehind(c.ctx(), id, a.Policy, a.Now())
+	}
+	return standing(s, id)
 }
 
 // readCheck reads what a check in either form says about itself.

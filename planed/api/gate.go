@@ -95,7 +95,7 @@ func (a *API) material(c *call) error {
 	if s == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
-	if err := standing(s, id); err != nil {
+	if err := a.verdict(c, s, id); err != nil {
 		return err
 	}
 	gone := &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}

@@ -72,13 +72,24 @@ func concernOf(kind string, places []wire.MachinePlace, count, names int) wire.C
 func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
 	sel := s.selection(Candidates(kind))
 	if kind == wire.ConcernDown {
-		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Down(r.Told.Reason) && Grace(r, s.Now) == 0 })
+		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool {
+			return Down(r.Told.Reason) && Grace(r, s.Now) == 0 && r.Told.BehindSince.IsZero()
+		})
 		return concernOf(kind, down, len(down), names), err
 	}
 	excused := map[wire.MachinePlace]bool{}
 	if kind == wire.ConcernSilent {
 		if err := s.findSleepers(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
+		}
+		behind := sel
+		behind.Blocker = wire.ConcernBehind // these machines have a concern of their own
+		places, err := lists.FindMachines(ctx, behind, wire.MachinePlace{}, math.MaxInt)
+		if err != nil {
+			return wire.Concern{}, err
+		}
+		for _, place := range places {
+			excused[place] = true
 		}
 	}
 	first, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, names+len(excused))

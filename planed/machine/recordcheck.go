@@ -101,6 +101,7 @@ func (r *Row) RecordCheck(c Check, body *wire.CheckBody) Heard {
 	}
 	h.Changed = true
 	r.Told.Digest = c.Digest
+	r.Told.BehindSince = time.Time{}
 	r.Versions = versionsOf(body.Have)
 	before := r.Told
 	r.copyReport(c, body)

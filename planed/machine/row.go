@@ -142,6 +142,7 @@ type Told struct {
 	Facts       map[string]string     `json:"facts,omitempty"`
 	Releases    []wire.MachineRelease `json:"releases,omitempty"`
 	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check
+	BehindSince time.Time             `json:"behind_since,omitzero"`  // see NoteBehind
 }
 
 // BodyDigest is the digest of a check's body. If it is the same as in the last

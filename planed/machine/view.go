@@ -51,7 +51,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	m.Presence, absentSince = p.Presence(r.LastCheck, now, e)
 	state := r.Traits().State(m.Presence)
 	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
-	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: append([]wire.Blocker{}, r.Told.Blockers...), At: wire.TimeOf(r.Told.ProbedAt)}
+	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.blockers(m.Presence), At: wire.TimeOf(r.Told.ProbedAt)}
 	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.Accepting
 	return m
 }

@@ -200,6 +200,8 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 	case kind == absent && begins:
 		doc.Event, doc.Summary = wire.NotifyAbsent, name+" is absent"
 		switch reason := m.Lifecycle.Reason; {
+		case wire.FindBlocker(m.Readiness.Blockers, wire.ConcernBehind) != nil:
+			doc.Summary += ": the plane rejects its outdated credential"
 		case m.Lifecycle.State != wire.LifecycleStopped:
 		case reason == nil || attention.Down(*reason):
 			doc.Summary += ": it is not back from a shutdown"

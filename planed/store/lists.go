@@ -55,12 +55,15 @@ func (s *Selection) Selects(r *machine.Row, e machine.Epoch) bool {
 	return r.Deleted == nil && allows(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
 		(strings.HasPrefix(r.Name, s.Prefix) || strings.HasPrefix(r.ID, s.Prefix)) &&
 		allows(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && allows(s.AgentVersion, r.Told.Version) &&
-		(s.Blocker == "" || slices.ContainsFunc(r.Told.Blockers, func(b wire.Blocker) bool { return b.Code == s.Blocker })) &&
+		(s.Blocker == "" || slices.Contains(r.BlockerCodes(), s.Blocker)) &&
 		s.SelectsState(r.Traits().State(presence))
 }
 
 // SelectsState is like Selects, but checks only the conditions on the machine's state.
 func (s *Selection) SelectsState(st machine.State) bool {
+	if !machine.ShowsBlocker(s.Blocker, st.Presence) {
+		return false
+	}
 	return allows(s.Presence, st.Presence) && allows(s.Lifecycle, st.Lifecycle) && allows(s.Readiness, st.Readiness) &&
 		(s.Accepting == nil || *s.Accepting == st.Accepting) && (!s.CloneSuspected || st.CloneSuspected)
 }
@@ -79,6 +82,14 @@ type Census struct {
 	// no group, because they lack the label or because their value did not fit within the limit of MaxGroups groups.
 	Groups map[string]*Counts
 	Rest   Counts
+}
+
+// AddBlocker counts n machines with this presence under one of their machine.Row.BlockerCodes.
+func (c *Census) AddBlocker(code, presence string, n int) {
+	fits := len(c.Blockers) < MaxGroups || c.Blockers[code] > 0
+	if fits && machine.ShowsBlocker(code, presence) {
+		c.Blockers[code] += n
+	}
 }
 
 // Counts holds the number of machines in each state.

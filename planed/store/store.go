@@ -158,6 +158,8 @@ type Machines interface {
 	// Certify decides whether the machine gets a certificate. It returns an error from package machinecred if the
 	// key itself is refused.
 	Certify(ctx context.Context, c Certification) (Certified, error)
+	// NoteBehind applies machine.Row.NoteBehind. It writes only if that changes the row.
+	NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error
 	Admit(ctx context.Context, a machine.Admission, now time.Time) (Admitted, error)
 	// Edit applies a person's change to one row. It returns a *GoneError for a
 	// deleted machine and ErrNotFound for an unknown one.

@@ -25,6 +25,8 @@ var Kinds = []Kind{
 	{Name: "expiring", Notice: OwnEvents, count: func(doc *wire.Overview) int { return len(doc.Expiring) }},
 	{Name: KeyEnds, Notice: StartOnly, describe: endingKeys},
 
+	{Name: wire.ConcernBehind, Critical: true, Notice: OwnEvents,
+		Machines: &Machines{Title: "Outdated credentials", State: "rejected for an outdated credential", Blocker: wire.ConcernBehind}},
 	{Name: wire.ConcernSilent, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Silent", State: "silent", Lifecycle: wire.LifecycleUnknown}},
 	{Name: wire.ConcernDown, Critical: true, Notice: OwnEvents,

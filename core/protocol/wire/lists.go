@@ -159,8 +159,9 @@ type Concern struct {
 
 // Values of Concern.Kind. A machine within the silence that its label allows has neither of the first two.
 const (
-	ConcernSilent  = "silent" // absent, although the agent did not say that it stops
-	ConcernDown    = "down"   // absent after a shutdown, a reboot or a restart of the agent
+	ConcernSilent  = "silent"            // absent, although the agent did not say that it stops
+	ConcernDown    = "down"              // absent after a shutdown, a reboot or a restart of the agent
+	ConcernBehind  = "credential_behind" // absent, and a host presents its outdated credential; also the code of that blocker
 	ConcernBlocked = "blocked"
 	ConcernClone   = "clone_suspected"
 	ConcernVersion = CodeVersionFailed

@@ -83,6 +83,9 @@ func RotateVerb(kind string) string {
 // UsedOldGeneration reports whether an outdated credential has been used since the machine last checked in. This suggests
 // that its disk was restored or copied.
 func UsedOldGeneration(m wire.Machine) bool {
+	if m.Presence == wire.Absent && wire.FindBlocker(m.Readiness.Blockers, wire.ConcernBehind) != nil {
+		return true
+	}
 	at := m.Credential.BehindAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }

@@ -49,6 +49,7 @@ func (f *Facts) subjectAt(place wire.MachinePlace) subject {
 
 // concernSteps has the steps for one machine with a concern. A kind without an entry only gets the command that lists its machines.
 var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
+	wire.ConcernBehind:  (*Facts).behind,
 	wire.ConcernSilent:  (*Facts).absent,
 	wire.ConcernDown:    (*Facts).absent,
 	wire.ConcernNever:   (*Facts).neverChecked,
@@ -114,7 +115,8 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 		remove.Text = "the agent of " + m.arg + " is uninstalled"
 		return []remedy.Step{remove}
 	}
-	if m.Presence == wire.Absent && c.Kind != wire.ConcernSilent && c.Kind != wire.ConcernDown {
+	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind}, c.Kind)
+	if m.Presence == wire.Absent && !explainsAbsence {
 		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.id, m.who)}
 	}
 	return concernSteps[c.Kind](f, m)
@@ -153,6 +155,15 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
 			Destroying(fmt.Sprintf("fleet will report %s only after %d days offline", m.arg, days)),
 		deletion(m.arg, m.id, m.who))
+}
+
+func (f *Facts) behind(m subject) []remedy.Step {
+	remove := deletion(m.arg, m.id, m.who)
+	remove.Text = "otherwise, before you install it again"
+	return []remedy.Step{
+		remedy.Fix("if the rejected host is a copy, shut it down and start the original").By(atMachine),
+		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").By(atMachine),
+		remove}
 }
 
 func (f *Facts) neverChecked(m subject) []remedy.Step {

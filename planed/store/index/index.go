@@ -63,7 +63,7 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 }
 
 func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
-	e := entry{slot: slot, traits: r.Traits(), interval: r.Told.Interval, hasBlockers: len(r.Told.Blockers) > 0}
+	e := entry{slot: slot, traits: r.Traits(), interval: r.Told.Interval, hasBlockers: len(r.BlockerCodes()) > 0}
 	copy(e.id[:], r.ID)
 	if x.filling {
 		x.append(e, r.Name, terms)

@@ -210,9 +210,7 @@ func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census
 			switch m := &x.terms.meanings[t]; m.key {
 			case keyOwner, keyVersion:
 			case keyBlocker:
-				if len(c.Blockers) < store.MaxGroups || c.Blockers[m.value] > 0 {
-					c.Blockers[m.value]++
-				}
+				c.AddBlocker(m.value, presences[presence], 1)
 			case label:
 				if g := groups[m.value]; g != nil {
 					group = g

@@ -37,8 +37,8 @@ func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
 	for key, value := range r.Labels {
 		terms = append(terms, d.number(key, value))
 	}
-	for _, b := range r.Told.Blockers {
-		terms = append(terms, d.number(keyBlocker, b.Code))
+	for _, code := range r.BlockerCodes() {
+		terms = append(terms, d.number(keyBlocker, code))
 	}
 	slices.Sort(terms)
 	terms = slices.Compact(terms) // two blockers can have the same code

@@ -168,6 +168,21 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	return out.did, out.refused
 }
 
+// NoteBehind implements store.Machines.
+func (s *Ledger) NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error {
+	if r, err := s.Machine(ctx, id); err != nil || !r.NoteBehind(p, now) {
+		return err
+	}
+	_, err := doMachine(ctx, s, func(t *tx) (struct{}, error) {
+		r, err := t.Machine(id)
+		if err == nil && r.NoteBehind(p, now) {
+			t.PutMachine(r)
+		}
+		return struct{}{}, err
+	})
+	return err
+}
+
 // Admit creates or updates the machine record for an installation.
 func (s *Ledger) Admit(ctx context.Context, a machine.Admission, now time.Time) (store.Admitted, error) {
 	return doFor(ctx, s, func(t *tx) (store.Admitted, error) {

@@ -149,9 +149,7 @@ func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (
 		counts.Add(stateOf(state), n)
 		c.Add(stateOf(state), n)
 		for _, code := range blockers {
-			if len(c.Blockers) < store.MaxGroups || c.Blockers[string(code)] > 0 {
-				c.Blockers[string(code)] += n
-			}
+			c.AddBlocker(string(code), stateOf(state).Presence, n)
 		}
 		return nil
 	})

@@ -47,8 +47,8 @@ func machineValues(r *machine.Row) args {
 	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // sorted, to avoid needless index updates
 		labels = append(labels, []byte(key+"="+r.Labels[key]))
 	}
-	for _, b := range r.Told.Blockers {
-		blockers = append(blockers, []byte(b.Code))
+	for _, code := range r.BlockerCodes() {
+		blockers = append(blockers, []byte(code))
 	}
 	slices.SortFunc(blockers, bytes.Compare)
 	var deleted int64
