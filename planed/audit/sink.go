@@ -31,11 +31,12 @@ type Source interface {
 type Sink struct {
 	last  wire.AuditHead // the last entry in the file
 	from  uint64
-	file  bool
+	path  string // empty unless the sink is a file
 	write func(line []byte) error
 	close func() error
 
 	copied atomic.Uint64
+	reopen chan struct{} // nil unless the sink is a file
 
 	mu  sync.Mutex
 	err error
@@ -58,6 +59,10 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		}
 		return &Sink{from: head.Seq, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
+	return openFile(target)
+}
+
+func openFile(target string) (*Sink, error) {
 	if st, err := os.Stat(target); err == nil && !st.Mode().IsRegular() {
 		return nil, fmt.Errorf("cannot open the audit sink: %s is not a regular file", target)
 	}
@@ -70,7 +75,7 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		f.Close()
 		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
 	}
-	return &Sink{last: last, from: last.Seq, file: true, close: f.Close, write: func(b []byte) error {
+	return &Sink{last: last, from: last.Seq, path: target, reopen: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
 		n, err := f.Write(b)
 		if err != nil && n > 0 { // the disk is full, and only the beginning of the line was written
 			if cut := f.Truncate(end); cut != nil {
@@ -81,6 +86,25 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		end += int64(n)
 		return err
 	}}, nil
+}
+
+// Reopen makes Run open the file again, as log rotation requires. The new file continues with the next entry.
+// Reopen does not block, and does nothing for other sinks.
+func (s *Sink) Reopen() {
+	select {
+	case s.reopen <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Sink) switchFile() error {
+	next, err := openFile(s.path)
+	if err != nil {
+		return err
+	}
+	s.close()
+	s.write, s.close = next.write, next.close
+	return nil
 }
 
 // Last returns the entry that ended the file when the sink was opened. Its Seq is 0 if the file was empty.
@@ -124,15 +148,23 @@ const retryAfter = 5 * time.Second
 
 // Run copies entries until ctx ends, then closes the sink.
 func (s *Sink) Run(ctx context.Context, src Source) {
-	defer s.close()
+	defer s.Close()
 	next, hash := s.from, s.last.Hash
 	s.copied.Store(next)
+	moved := false // the file may have been renamed, and is not open again yet
 	for {
 		entries, more, err := src.After(ctx, next)
+		if err == nil && moved {
+			err = s.switchFile()
+			moved = err != nil
+		}
+		if moved {
+			entries = nil
+		}
 		for _, e := range entries {
 			// Check that e continues the hash chain in the file, because a failover to a lagging standby database can
 			// lose entries while the plane is running.
-			if hash != "" && e.Prev != hash && s.file {
+			if hash != "" && e.Prev != hash && s.path != "" {
 				err = fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file: the store has lost entries; move that file away and restart planed", e.Seq, next)
 				break
 			}
@@ -151,7 +183,7 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 		switch {
 		case err != nil:
 			more, retry = nil, time.After(retryAfter)
-		case len(entries) > 0:
+		case len(entries) > 0 && len(s.reopen) == 0:
 			continue
 		}
 		select {
@@ -159,6 +191,8 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 			return
 		case <-more:
 		case <-retry:
+		case <-s.reopen:
+			moved = true
 		}
 	}
 }

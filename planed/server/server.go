@@ -467,6 +467,9 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 // content stays in use.
 func (s *Server) reload() {
 	s.relogin()
+	if s.sink != nil {
+		s.sink.Reopen()
+	}
 	if err := s.authority.load(); err != nil {
 		s.opts.Log.Error("cannot reload the certificate authority, keeping the previous one", "error", err.Error())
 	} else {
