@@ -89,6 +89,7 @@ func (a *API) identify(rt *Route, c *call) error {
 	}
 	c.who = p
 	a.warnOfTokenEnd(c)
+	a.warnOfOldRoot(c)
 	return nil
 }
 

@@ -58,6 +58,9 @@ func (a *API) rotation(c *call) error {
 	if e.Kind == wire.MaterialURL && doc.Step == wire.StepWiden {
 		doc.RequestHost = c.r.Host
 	}
+	if err == nil && e.Kind == wire.MaterialTrust {
+		doc.OldRootTokens, err = a.oldRootTokens(c)
+	}
 	return c.answerOr(doc, err)
 }
 

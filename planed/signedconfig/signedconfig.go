@@ -43,10 +43,11 @@ type States interface {
 
 // Now describes the version of one material that machines should hold at present.
 type Now struct {
-	Version int64
-	Signed  rotation.Signed // the statement to fetch, or zero if there is none
-	Retires bool            // a rotation is phasing out another version
-	Spared  int64           // during a rollback, machines on versions below this one need no update
+	Version  int64
+	Signed   rotation.Signed // the statement to fetch, or zero if there is none
+	Changing bool            // a rotation is running
+	Retires  bool            // a rotation is phasing out another version
+	Spared   int64           // during a rollback, machines on versions below this one need no update
 }
 
 // Want returns the version that a machine should fetch. ok is false if the machine
@@ -68,7 +69,7 @@ func (n *Now) Counted() (wanted, spared int64) {
 }
 
 func nowOf(s rotation.State) *Now {
-	n := &Now{Version: s.Target(), Signed: s.Given(), Retires: s.Retiring() != 0}
+	n := &Now{Version: s.Target(), Signed: s.Given(), Changing: s.Running(), Retires: s.Retiring() != 0}
 	if s.Running() && s.Run.Back {
 		n.Spared = s.Run.To
 	}

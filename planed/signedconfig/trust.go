@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/ca"
@@ -153,6 +155,16 @@ func (t *Trust) digest(version int64) secret.Digest {
 		return (*m)[version]
 	}
 	return secret.Digest{}
+}
+
+// Outdates reports whether a client that trusts these roots (wire.HeaderRoots) is missing the root that machines
+// should hold. It is false if the client or the machines use the system's roots.
+func (t *Trust) Outdates(roots string) bool {
+	if roots == "" {
+		return false
+	}
+	target := t.find(t.digest(t.Now().Version))
+	return target != nil && !slices.Contains(strings.Fields(roots), cahint.Of(target.SubjectKeyId))
 }
 
 // Prove checks that the plane's server and machine certificates verify against the remaining root alone, as

@@ -288,6 +288,7 @@ type Token struct {
 	CreatedAt time.Time
 	ExpiresAt time.Time
 	LastUsed  time.Time
+	Roots     string // wire.HeaderRoots of the last request
 }
 
 // Material is the part of a store that handles material rotations. It provides everything that a rotation
@@ -324,6 +325,8 @@ type Principals interface {
 	// orders it cancelled because they were submitted with the token.
 	DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) (orders int, err error)
 	Tokens(ctx context.Context) ([]Token, error)
+	// TokenTrusts notes Token.Roots. Like LastUsed, it is written with a delay.
+	TokenTrusts(d secret.Digest, roots string)
 	// ExpiringKeys returns wire.Overview.ExpiringKeys. It leaves out locked persons.
 	ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error)
 }

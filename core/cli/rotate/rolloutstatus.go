@@ -15,6 +15,9 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 	}
 	w := c.Stdout
 	w.Println(stepLine(r))
+	for _, name := range r.OldRootTokens {
+		w.Printf("token %s: its job still trusts the old root, and needs the new FLEET_CA_PIN\n", name)
+	}
 	if r.State == wire.RotationIdle {
 		return nil
 	}

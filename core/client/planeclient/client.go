@@ -70,7 +70,9 @@ type Options struct {
 	Automation bool
 	// TokenEnds, if set, is called for each answer which says that the automation token expires soon.
 	TokenEnds func(wire.Token)
-	Gate      secret.Text // the gate token, sent when enrolling a machine; can be empty
+	// RootReplaced, if set, is called for each response which says that the automation token's job trusts a replaced root.
+	RootReplaced func()
+	Gate         secret.Text // the gate token, sent when enrolling a machine; can be empty
 	// Context optionally carries a shared connection pool (see Connections.With). It is not used for
 	// cancellation.
 	Context context.Context
@@ -90,7 +92,9 @@ type Client struct {
 	http  *http.Client
 	kept  bool // the HTTP transport is shared with other clients (see Connections)
 
-	tokenEnds func(wire.Token) // can be nil
+	tokenEnds    func(wire.Token) // can be nil
+	rootReplaced func()           // can be nil
+	roots        string           // the value of wire.HeaderRoots
 
 	signer *signer // signs changes to access rights; nil unless SignWith was called
 	signed string  // the signature for a single request; change() sets it on a copy of the client
@@ -129,10 +133,12 @@ func New(o Options) (*Client, error) {
 			DisableCompression:     true,
 		}, o.RootsPEM)
 	})
-	return &Client{url: u, token: o.Token, auto: o.Automation, tokenEnds: o.TokenEnds, gate: o.Gate, kept: kept, http: &http.Client{
-		Transport:     t,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}}, nil
+	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept,
+		tokenEnds: o.TokenEnds, rootReplaced: o.RootReplaced, roots: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
+		http: &http.Client{
+			Transport:     t,
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		}}, nil
 }
 
 // URL returns the plane's URL in the form that wire.PlaneURL returns. Login signatures cover the URL in this
@@ -230,6 +236,9 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	if !c.gate.Empty() {
 		req.Header.Set(wire.HeaderGate, c.gate.Reveal())
 	}
+	if c.auto && c.roots != "" {
+		req.Header.Set(wire.HeaderRoots, c.roots)
+	}
 	if c.signed != "" {
 		req.Header.Set(wire.HeaderSignature, c.signed)
 	}
@@ -263,6 +272,9 @@ func (c *Client) accept(resp *http.Response) error {
 	if resp.StatusCode == http.StatusOK {
 		if token, ends := endingToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
 			c.tokenEnds(token)
+		}
+		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.rootReplaced != nil {
+			c.rootReplaced()
 		}
 		return nil
 	}

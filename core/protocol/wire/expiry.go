@@ -18,6 +18,14 @@ const JobNotice = 14 * 24 * time.Hour
 // is that Token as JSON.
 const HeaderTokenEnds = "Fleet-Token-Ends"
 
+// HeaderRoots is in the requests of an automation token. It names the plane's own roots that the job trusts, as
+// hints of package cahint separated by spaces.
+const HeaderRoots = "Fleet-Roots"
+
+// HeaderRootReplaced is in the response if HeaderRoots names only roots that the plane has replaced. It does not
+// contain the new pin, which a job must not learn over a connection that the old root verifies.
+const HeaderRootReplaced = "Fleet-Root-Replaced"
+
 // Expiry is a certificate of the plane or a token that expires soon, or a certificate that has expired.
 type Expiry struct {
 	Kind      string `json:"kind"`

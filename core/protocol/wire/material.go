@@ -112,6 +112,8 @@ type MaterialRotation struct {
 	Stragglers []RotationStraggler `json:"stragglers"` // callers that still use the old version
 	Missed     []RotationStraggler `json:"missed"`     // callers that did not switch in time during a rehearsal
 	Replicas   []RotationReplica   `json:"replicas"`
+	// OldRootTokens names the tokens whose jobs did not trust the target root at their last request. Owners see all tokens.
+	OldRootTokens []string `json:"old_root_tokens,omitempty"`
 }
 
 // RotationMachines shows how many machines have switched versions. Deleted machines are excluded.

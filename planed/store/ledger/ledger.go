@@ -113,7 +113,7 @@ type Tx interface {
 type Ledger struct {
 	backend Backend
 	mu      sync.Mutex
-	used    map[string]time.Time // when each token was last used; FlushTokens writes and removes the entries
+	used    map[string]tokenUse // the last use of each token; FlushTokens writes and removes the entries
 	// lines is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
 	lines order.Lines
 
@@ -121,7 +121,7 @@ type Ledger struct {
 }
 
 // New returns the ledger of a store.
-func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]time.Time{}} }
+func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]tokenUse{}} }
 
 // tx is the transaction for one attempt at an operation.
 type tx struct {

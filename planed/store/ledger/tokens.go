@@ -26,10 +26,26 @@ type tokenRecord struct {
 	CreatedAt time.Time `json:"created_at"`
 	ExpiresAt time.Time `json:"expires_at"`
 	LastUsed  time.Time `json:"last_used,omitzero"`
+	Roots     string    `json:"roots,omitempty"`
+}
+
+// tokenUse is a use of a token that is not written yet.
+type tokenUse struct {
+	at    time.Time
+	roots string
+}
+
+// apply keeps a later use, which another replica may have written.
+func (u tokenUse) apply(r *tokenRecord) (changed bool) {
+	if u.at.Before(r.LastUsed) || u.at.IsZero() {
+		return false
+	}
+	r.LastUsed, r.Roots = u.at.UTC(), u.roots
+	return true
 }
 
 func (r tokenRecord) token() store.Token {
-	return store.Token{Name: r.Name, Owner: r.Owner, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt, LastUsed: r.LastUsed}
+	return store.Token{Name: r.Name, Owner: r.Owner, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt, LastUsed: r.LastUsed, Roots: r.Roots}
 }
 
 // CreateToken stores an automation token. Its name must be unused.
@@ -111,11 +127,20 @@ func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Pri
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used[d.Hex()] = now
+	s.used[d.Hex()] = tokenUse{now, s.used[d.Hex()].roots}
 	return store.Principal{Kind: "token", Name: r.Name, Person: r.Owner, Role: p.Role, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt}, nil
 }
 
-func (s *Ledger) unflushed() map[string]time.Time {
+// TokenTrusts implements store.Principals.
+func (s *Ledger) TokenTrusts(d secret.Digest, roots string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if use, ok := s.used[d.Hex()]; ok {
+		s.used[d.Hex()] = tokenUse{use.at, roots}
+	}
+}
+
+func (s *Ledger) unflushed() map[string]tokenUse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.used)
@@ -128,10 +153,9 @@ func (s *Ledger) FlushTokens(ctx context.Context) error {
 		return nil
 	}
 	err := s.do(ctx, func(t *tx) error {
-		for k, at := range used {
+		for k, use := range used {
 			// Update only existing records, so that a deleted token does not come back (R25).
-			if r, ok, _ := get[tokenRecord](t.Tx, Tokens, k); ok && at.After(r.LastUsed) {
-				r.LastUsed = at.UTC()
+			if r, ok, _ := get[tokenRecord](t.Tx, Tokens, k); ok && use.apply(&r) {
 				t.Put(Tokens, []byte(k), mustJSON(r))
 			}
 		}
@@ -142,7 +166,7 @@ func (s *Ledger) FlushTokens(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.used, func(k string, at time.Time) bool { return at.Equal(used[k]) })
+	maps.DeleteFunc(s.used, func(k string, use tokenUse) bool { return use == used[k] })
 	return nil
 }
 
@@ -152,9 +176,7 @@ func (s *Ledger) Tokens(ctx context.Context) ([]store.Token, error) {
 	return view(ctx, s, func(t Reader) ([]store.Token, error) {
 		all := []store.Token{}
 		err := each(t, Tokens, func(k string, r tokenRecord) error {
-			if used[k].After(r.LastUsed) { // keep the stored time if it is later; another replica may have written it
-				r.LastUsed = used[k]
-			}
+			used[k].apply(&r)
 			all = append(all, r.token())
 			return nil
 		})

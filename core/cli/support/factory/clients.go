@@ -70,11 +70,12 @@ func (f *Factory) client(at planeAt) (*planeclient.Client, error) {
 		return client, nil
 	}
 	client, err := planeclient.New(planeclient.Options{
-		URL:        at.url,
-		RootsPEM:   at.trust,
-		Automation: at.automation,
-		TokenEnds:  f.noteTokenEnd,
-		Context:    f.call.Context(),
+		URL:          at.url,
+		RootsPEM:     at.trust,
+		Automation:   at.automation,
+		TokenEnds:    f.noteTokenEnd,
+		RootReplaced: f.noteRootReplaced,
+		Context:      f.call.Context(),
 	})
 	if err == nil {
 		f.clients.planes[at] = client
@@ -100,6 +101,13 @@ func (f *Factory) noteTokenEnd(t wire.Token) {
 	f.notedTokenEnd.Do(func() {
 		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
 		f.call.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+	})
+}
+
+func (f *Factory) noteRootReplaced() {
+	f.notedRootReplaced.Do(func() {
+		f.call.Notef("fleet: warning: this job trusts a root certificate that the plane has replaced\n" +
+			"set FLEET_CA_PIN to the pin that planed ca show prints on the plane's host")
 	})
 }
 

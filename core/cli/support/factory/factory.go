@@ -45,7 +45,7 @@ type Factory struct {
 	joinErr  error // why a job has not got its team's directory
 	loginErr error
 	// Each of these happens once for each command.
-	loggedIn, fetched, notedMove, notedTokenEnd sync.Once
+	loggedIn, fetched, notedMove, notedTokenEnd, notedRootReplaced sync.Once
 }
 
 // New resolves who is acting. It contacts no server. The caller must close the result.

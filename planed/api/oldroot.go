@@ -1,0 +1,35 @@
+package api
+
+import (
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A replaced root keeps verifying the plane, so that machines can return after a long absence. A job that pins it
+// therefore keeps working, and would accept an impostor who has the root's key.
+
+// maxRootsHeader limits wire.HeaderRoots, in bytes. A client names at most four roots.
+const maxRootsHeader = 128
+
+// warnOfOldRoot records which roots a job trusts. It warns the job only after a rotation, which could still be aborted.
+func (a *API) warnOfOldRoot(c *call) {
+	roots := c.r.Header.Get(wire.HeaderRoots)
+	if c.who.Kind != "token" || a.Trust == nil || len(roots) > maxRootsHeader {
+		return
+	}
+	a.Store.TokenTrusts(c.with, roots)
+	if a.Trust.Outdates(roots) && !a.Trust.Now().Changing {
+		c.w.Header().Set(wire.HeaderRootReplaced, "true")
+	}
+}
+
+// oldRootTokens returns wire.MaterialRotation.OldRootTokens.
+func (a *API) oldRootTokens(c *call) (names []string, err error) {
+	tokens, err := a.Store.Tokens(c.ctx())
+	for _, t := range tokens {
+		visible := c.who.Role == wire.RoleOwner || c.who.Person == t.Owner
+		if visible && a.Now().Before(t.ExpiresAt) && a.Trust.Outdates(t.Roots) {
+			names = append(names, t.Name)
+		}
+	}
+	return names, err
+}
