@@ -120,29 +120,39 @@ func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error
 	if s.material != wire.MaterialTrust {
 		return nil
 	}
-	if s.newValue == wire.SystemRoots || s.plane.RootsPEM() == wire.SystemRoots || r.Value == wire.SystemRoots {
-		return s.recordWithSystemRoots(ctx, r)
+	if err := s.recordRoots(ctx, s.plane, r); err != nil {
+		return err
+	}
+	if moved := s.plane.Successor(s.call.Factory.Dirs); moved != nil { // fleet rotate url has finished meanwhile
+		return s.recordRoots(ctx, moved, r)
+	}
+	return nil
+}
+
+func (s *signedMover) recordRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
+	if s.newValue == wire.SystemRoots || plane.RootsPEM() == wire.SystemRoots || r.Value == wire.SystemRoots {
+		return s.recordWithSystemRoots(ctx, plane, r)
 	}
 	if s.newValue != "" {
-		if err := s.plane.AddRoots(ctx, s.newValue); err != nil {
+		if err := plane.AddRoots(ctx, s.newValue); err != nil {
 			return err
 		}
 	}
 	if r.State == wire.RotationRunning {
 		return nil
 	}
-	return s.plane.KeepOnlyRoots(ctx, r.Value)
+	return plane.KeepOnlyRoots(ctx, r.Value)
 }
 
 // recordWithSystemRoots is record for a move to or from the system's roots. The plane has both certificates, so fleet
 // changes what it trusts only at the end, and only to the value that the person has named.
-func (s *signedMover) recordWithSystemRoots(ctx context.Context, r wire.MaterialRotation) error {
+func (s *signedMover) recordWithSystemRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
 	switch {
-	case r.State != wire.RotationDone || hasValue(s.material, s.plane.RootsPEM(), r.Value):
+	case r.State != wire.RotationDone || hasValue(s.material, plane.RootsPEM(), r.Value):
 	case s.newValue != "" && hasValue(s.material, r.Value, s.newValue):
-		return s.plane.SetRoots(ctx, s.newValue)
+		return plane.SetRoots(ctx, s.newValue)
 	default:
-		s.call.Notef("this computer still trusts what it trusted before; to change that, run fleet login %s with the new --ca-pin", s.plane.URL())
+		s.call.Notef("this computer still trusts what it trusted before; to change that, run fleet login %s with the new --ca-pin", plane.URL())
 	}
 	return nil
 }

@@ -245,6 +245,16 @@ func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
 	return p.Changes().Note(TeamChange{Kind: ChangePlane})
 }
 
+// Successor returns the state that Follow has copied from p, or nil.
+func (p *Plane) Successor(d Dirs) *Plane {
+	u, err := p.URLs()
+	if err != nil || u.To == "" || u.To == p.URL() {
+		return nil
+	}
+	moved, _ := d.OpenPlane(u.To) // it does not exist until the plane has moved
+	return moved
+}
+
 // Follow switches to the plane's new URL and makes it the default. It copies the plane's local state,
 // including the login session, links and submitted orders, to the new URL's directory. The old directory is
 // kept.
@@ -273,10 +283,13 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 		return fmt.Errorf("cannot copy the choice of a team for the plane's new URL: %w", err)
 	}
 	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
-	if err := n.update(ctx, "plane.json", &n.rec, func() error {
-		n.rec = p.rec
-		n.rec.URL = url
-		return nil
+	// Reread and lock the old record, because fleet rotate ca may be changing its roots.
+	if err := p.update(ctx, "plane.json", &p.rec, func() error {
+		return n.update(ctx, "plane.json", &n.rec, func() error {
+			n.rec = p.rec
+			n.rec.URL = url
+			return nil
+		})
 	}); err != nil {
 		return err
 	}
