@@ -150,8 +150,10 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	a, err := via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr})
 	var no *plane.Refusal
 	if errors.As(err, &no) {
+		// A conflict means that the key was replaced, or that a restored plane has no listener for mutual TLS.
+		conflict := no.Code == wire.CodeConflict
 		switch {
-		case refusesCredential(err):
+		case refusesCredential(err), conflict && h.Same(r.Certs.Current()):
 			// The plane refused either the key or the bearer token. The next check uses the same token, and so shows
 			// which of the two was refused. If the plane refuses that check too, the machine tries its other
 			// credentials.

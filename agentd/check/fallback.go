@@ -17,6 +17,8 @@ import (
 type fallback struct {
 	keys   []Plane // one client for each key that the plane has not rejected yet
 	bearer Plane   // nil if the bearer token must not be sent
+	// onlyIfRejected keeps an unreachable listener from being a reason to send the bearer token.
+	onlyIfRejected bool
 }
 
 // fallbackAt returns a fallback for the plane p. The caller must close it, and keeps ownership of bearer.
@@ -42,7 +44,7 @@ func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallback {
 
 var errNoFetcher = errors.New("no credential is left with which to fetch the plane's settings")
 
-// Material implements credential.Fetcher. It moves on to the next credential only if the plane rejects one.
+// Material implements credential.Fetcher.
 func (f *fallback) Material(ctx context.Context, c credential.Credential, kind string, version int64) (*wire.Material, int64, error) {
 	fetch := func(client Plane) (*wire.Material, int64, error) {
 		if fetcher, ok := client.(credential.Fetcher); ok {
@@ -53,7 +55,8 @@ func (f *fallback) Material(ctx context.Context, c credential.Credential, kind s
 	for len(f.keys) > 0 {
 		m, want, err := fetch(f.keys[0])
 		rejected := refusesCredential(err) || handshakeRefused(err)
-		if !rejected || revoked(err, c.Machine) {
+		tryNext := rejected || !f.onlyIfRejected
+		if err == nil || !tryNext || revoked(err, c.Machine) {
 			return m, want, err
 		}
 		f.keys[0].Close()

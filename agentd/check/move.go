@@ -54,7 +54,9 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 		return
 	case seekStatement:
 		p, _ := l.Store.Plane()
-		moved, err = l.seekPlane(ctx, p, client)
+		each := l.fallbackAt(p, client)
+		defer each.close()
+		moved, err = l.Store.SeekPlane(ctx, each, l.tryPlane)
 	case l.diskForgets(): // the plane must not count on the move
 		return
 	default:
@@ -80,21 +82,16 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	}
 	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
 	// be fetched without it.
-	if !l.Store.TrustsPrevious() {
-		return l.seekPlane(ctx, before, nil)
+	var bearer Plane
+	if l.Store.TrustsPrevious() {
+		if bearer, err = l.Dial(*before, nil); err != nil {
+			return false, err
+		}
+		defer bearer.Close()
 	}
-	bearer, err := l.Dial(*before, nil)
-	if err != nil {
-		return false, err
-	}
-	defer bearer.Close()
-	return l.seekPlane(ctx, before, bearer)
-}
-
-// seekPlane asks the plane p for newer signed statements, with each credential in turn.
-func (l *Loop) seekPlane(ctx context.Context, p *credential.Plane, bearer Plane) (moved bool, err error) {
-	each := l.fallbackAt(p, bearer)
+	each := l.fallbackAt(before, bearer)
 	defer each.close()
+	each.onlyIfRejected = true
 	return l.Store.SeekPlane(ctx, each, l.tryPlane)
 }
 
