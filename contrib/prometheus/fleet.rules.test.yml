@@ -102,8 +102,7 @@ tests:
   # Renewal stops working. Sleeping machines whose certificate has expired do not count.
   - interval: 1m
     input_series:
-      - {series: 'fleet_machine_certificate_remaining_seconds_bucket{le="0"}', values: '30x60'}
-      - {series: 'fleet_machine_certificate_remaining_seconds_bucket{le="3600"}', values: '30x20 60x40'}
+      - {series: 'fleet_machine_certificates_overdue', values: '0x20 30x40'}
       - {series: 'fleet_machine_certificate_remaining_seconds_count', values: '100x60'}
     alert_rule_test:
       - {eval_time: 19m, alertname: FleetCertificatesNotRenewed}
@@ -113,7 +112,39 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "The certificates of 30 machines expire within an hour."
-              description: "They should have been renewed hours ago. planed ca show says whether the intermediate CA is still valid."
+              description: "They should have been renewed by now. planed ca show says whether the intermediate CA is still valid."
+
+  # A healthy fleet with --certificate-life 1h raises no alert, although every certificate
+  # expires within an hour.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_healthy', values: '1x180'}
+      - {series: 'fleet_machines_by_presence{presence="present"}', values: '100x180'}
+      - {series: 'fleet_checks_total{standing="current"}', values: '0+200x180'}
+      - {series: 'fleet_machine_certificate_remaining_seconds_bucket{le="0"}', values: '0x180'}
+      - {series: 'fleet_machine_certificate_remaining_seconds_bucket{le="3600"}', values: '100x180'}
+      - {series: 'fleet_machine_certificate_remaining_seconds_count', values: '100x180'}
+      - {series: 'fleet_machine_certificates_overdue', values: '0x180'}
+    promql_expr_test:
+      - {eval_time: 3h, expr: 'count_over_time(ALERTS[3h])', exp_samples: []}
+
+  # At first, all machines sleep, as their labels allow. They wake up after 10 minutes. After 20
+  # minutes, the gate rejects them all, and two minutes later they are absent.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_machines_by_presence{presence="present"}', values: '0x9 100x11 0x20'}
+      - {series: 'fleet_problems{kind="silent",severity="critical"}', values: '0x21 100x20'}
+      - {series: 'fleet_gate_refused_total', values: '0x19 0+200x22'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: FleetLockedOut}
+      - {eval_time: 21m, alertname: FleetLockedOut}
+      - eval_time: 24m
+        alertname: FleetLockedOut
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: No machine can check in.
+              description: "The plane is running, but every machine is absent. For the cause, run: fleet overview"
 
   # The store cannot write, the plane refuses requests, the gate refuses everyone, a machine
   # uses an old credential, and somebody guesses credentials.

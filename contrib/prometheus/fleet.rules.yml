@@ -63,6 +63,17 @@ groups:
 
   - name: fleet-machines
     rules:
+      # Whatever the cause: the gate token, a credential, the root, DNS or a firewall. Machines that
+      # are allowed to sleep do not count.
+      - alert: FleetLockedOut
+        expr: |
+          max(fleet_machines_by_presence{presence="present"}) == 0
+            and max(fleet_problems{kind=~"silent|credential_behind"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No machine can check in.
+          description: "The plane is running, but every machine is absent. For the cause, run: fleet overview"
       - alert: FleetMachinesSilent
         expr: (max(fleet_problems{kind="silent"}) or max(fleet_machines_by_state{state="silent"})) > 0
         for: 10m
@@ -131,17 +142,15 @@ groups:
           summary: Many checks have an unknown credential.
           description: "Somebody may be guessing credentials, or the plane was started with the wrong store."
       # Machines renew a certificate after half of its life. If it has expired, the machine
-      # is asleep and will return with its bearer token. If the certificate expires within an
-      # hour, the machine was awake recently and could not renew it.
+      # is asleep and will return with its bearer token. If it is about to expire, the machine
+      # was awake recently and could not renew it.
       - alert: FleetCertificatesNotRenewed
-        expr: |
-          max(fleet_machine_certificate_remaining_seconds_bucket{le=~"3600|3600.0"}) - max(fleet_machine_certificate_remaining_seconds_bucket{le=~"0|0.0"})
-            > 0.1 * max(fleet_machine_certificate_remaining_seconds_count)
+        expr: max(fleet_machine_certificates_overdue) > 0.1 * max(fleet_machine_certificate_remaining_seconds_count)
         for: 15m
         labels: {severity: critical}
         annotations:
           summary: "The certificates of {{ $value }} machines expire within an hour."
-          description: "They should have been renewed hours ago. planed ca show says whether the intermediate CA is still valid."
+          description: "They should have been renewed by now. planed ca show says whether the intermediate CA is still valid."
       - alert: FleetClocksDiffer
         expr: |
           sum(rate(fleet_clock_skew_seconds_count[15m])) - sum(rate(fleet_clock_skew_seconds_bucket{le=~"60|60.0"}[15m]))

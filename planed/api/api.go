@@ -123,7 +123,7 @@ func New(c Config) *API {
 		a.nonces.Key = c.Member.Board.Key("nonces")
 	}
 	a.failures = login.Limiter{Now: c.Now}
-	a.metrics = newMetrics(c.Store, c.Policy, c.Now)
+	a.metrics = newMetrics(c.Store, c.Policy, c.CertificateLife, c.Now)
 	a.metrics.registry.MustRegister(&problemGauges{api: a})
 	if c.Expiry != nil {
 		a.metrics.registry.MustRegister(expiring{watch: c.Expiry, now: c.Now})

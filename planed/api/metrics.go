@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -45,7 +46,7 @@ var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, w
 	wire.CodeNotFound, wire.CodeForbidden, wire.CodeConflict, wire.CodeDeleted, wire.CodeInternal, wire.CodeTouchRequired, wire.CodeSignatureRequired,
 	wire.CodeTooManyOrders}
 
-func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics {
+func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration, now func() time.Time) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	checks := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_checks_total", Help: "Checks, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
@@ -96,7 +97,7 @@ func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics
 	uploads := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_log_uploads_total", Help: "Uploads of logs, by result: stored, ignored (no matching request for logs was open), or refused."}, []string{"result"})
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues("stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
-	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p}, &expiries{st, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p}, &expiries{st, certificateLife, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
 	return m
 }
@@ -279,23 +280,32 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 // in time, no certificate has much less than half of its lifetime left.
 type expiries struct {
 	store store.Store
+	life  time.Duration
 	now   func() time.Time
 }
 
 var (
+	overdueDesc = prometheus.NewDesc("fleet_machine_certificates_overdue",
+		"Machines whose certificate is still valid, but has less than a third of --certificate-life and at most an hour left.", nil, nil)
 	expiriesDesc = prometheus.NewDesc("fleet_machine_certificate_remaining_seconds",
 		"Machines that use mutual TLS, by the remaining lifetime of their latest certificate. An expired certificate has a remaining lifetime of 0.", nil, nil)
 	expiryBounds = []time.Duration{0, 10 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour, 3 * time.Hour, 4 * time.Hour,
 		6 * time.Hour, 8 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour}
 )
 
-func (*expiries) Describe(ch chan<- *prometheus.Desc) { ch <- expiriesDesc }
+func (*expiries) Describe(ch chan<- *prometheus.Desc) {
+	ch <- expiriesDesc
+	ch <- overdueDesc
+}
 
 func (c *expiries) Collect(ch chan<- prometheus.Metric) {
-	n, err := c.store.Certificates(c.now(), expiryBounds)
+	overdue := min(time.Hour, c.life/3)
+	n, err := c.store.Certificates(c.now(), append(slices.Clone(expiryBounds), overdue))
 	if err != nil {
 		return
 	}
+	expired := n.Within[0]
+	ch <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, float64(n.Within[len(expiryBounds)]-expired))
 	buckets := make(map[float64]uint64, len(expiryBounds))
 	for i, b := range expiryBounds {
 		buckets[b.Seconds()] = n.Within[i]
