@@ -2,6 +2,7 @@ package audit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -121,4 +122,35 @@ func sinkContinues(t *testing.T) {
 	if _, err := OpenSink(file, Genesis); err == nil {
 		t.Error("a file with other content was accepted")
 	}
+}
+
+func TestSinkContinuesInNewFileAfterReopen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "audit.jsonl")
+		all := chain(5)
+		src := &source{entries: all[:2], changed: make(chan struct{})}
+		s, err := OpenSink(file, Genesis)
+		if err != nil {
+			t.Fatal(err)
+		}
+		go s.Run(t.Context(), src)
+		synctest.Wait()
+		// A directory is in the way at first, so the sink must try again and lose nothing.
+		if err := errors.Join(os.Rename(file, file+".1"), os.Mkdir(file, 0o700)); err != nil {
+			t.Fatal(err)
+		}
+		s.Reopen()
+		synctest.Wait()
+		src.grow(all)
+		if s.Err() == nil || os.Remove(file) != nil {
+			t.Fatal("the sink reports no error")
+		}
+		time.Sleep(retryAfter)
+		synctest.Wait()
+		for name, want := range map[string]int{file + ".1": 2, file: 3} {
+			if text, _ := os.ReadFile(name); strings.Count(string(text), "\n") != want {
+				t.Errorf("%s should have %d entries:\n%s", name, want, text)
+			}
+		}
+	})
 }

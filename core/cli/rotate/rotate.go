@@ -212,8 +212,11 @@ func (r *credentialRotation) poll(ctx context.Context, before wire.Machine) (wir
 
 // cannotRotate reports whether a machine needs a person before it can rotate.
 func cannotRotate(m wire.Machine) bool {
-	return rotationBlocker(m) != nil || phrase.UsedOldGeneration(m) || isStuck(m)
+	return rotationBlocker(m) != nil || isBehind(m) || isStuck(m)
 }
+
+// isBehind ignores an outdated credential while the machine checks in, because a copy or a thief presents it then.
+func isBehind(m wire.Machine) bool { return m.Presence != wire.Present && phrase.UsedOldGeneration(m) }
 
 // stuckAfter is shorter than the time between two nightly jobs.
 const stuckAfter = 12 * time.Hour
@@ -306,7 +309,7 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 		return "it " + b.Detail, phrase.RemedyOf(*b, phrase.MachineName(m.Name, m.ID))
 	case b != nil:
 		return "it cannot save its new credential: " + b.Detail, phrase.RemedyOf(*b, phrase.MachineName(m.Name, m.ID))
-	case phrase.UsedOldGeneration(m):
+	case isBehind(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", m.ID)
 	case isStuck(m):
@@ -324,7 +327,7 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 func notRotated(m wire.Machine, limit time.Duration) error {
 	words, hint := reasonForDelay(m)
 	code := "not_yet"
-	if phrase.UsedOldGeneration(m) {
+	if isBehind(m) {
 		code = wire.CodeBehind
 	}
 	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, phrase.MachineName(m.Name, m.ID), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))

@@ -66,6 +66,7 @@ func TestSecondRotateJoinsFirst(t *testing.T) {
 // R8
 func TestRotateContinuesAfterRefusal(t *testing.T) {
 	p := inprocess.NewPlane(t)
+	p.Machines[1].CloneSuspected = false
 	p.Refuse[wire.PathMachines+"/"+clitest.IDWeb2+"/requests"] = 403
 	out, errOut, exit := p.Run("rotate", "--all", "--json")
 	if exit != 3 || strings.Count(out, `"status": "requested"`) != 4 || strings.Count(out, `"status": "failed"`) != 1 {
@@ -86,6 +87,8 @@ func TestQuietRotateTellsAwayFromBroken(t *testing.T) {
 		m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Minute)}
 	}
 	stuck := func(m *wire.Machine) { m.Credential.StagedAt = &wire.Time{Time: m.LastCheck.Add(-23 * time.Hour)} }
+	stolen := func(m *wire.Machine) { m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Second)} }
+	cloned := func(m *wire.Machine) { m.CloneSuspected = true }
 	const wait = " --wait --timeout 10ms"
 	for _, x := range []struct {
 		change func(*wire.Machine)
@@ -100,10 +103,16 @@ func TestQuietRotateTellsAwayFromBroken(t *testing.T) {
 		{full, "--all" + wait, 3, true},
 		{full, "web-1", 9, true},
 		{stuck, "--all", 3, true},
+		{stolen, "--all", 0, false},
+		{cloned, "--all", 3, true},
+		{cloned, "web-*", 3, true},
+		{cloned, "web-1", 0, false},
+		{cloned, "web-1 " + clitest.IDWeb2, 0, false},
 		{restored, "--all", 3, true},
 		{restored, "--all" + wait, 3, true},
 	} {
 		p := inprocess.NewPlane(t)
+		p.Machines[1].CloneSuspected = false
 		x.change(&p.Machines[0])
 		out, errOut, exit := p.Run(strings.Fields("rotate --quiet " + x.args)...)
 		if exit != x.exit || out != "" || (errOut != "") != x.loud || x.loud && !strings.Contains(errOut, "web-1") {

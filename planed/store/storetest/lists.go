@@ -145,3 +145,37 @@ func auditSinceWithClockSetBack(t *testing.T, f Fixture) {
 	}
 	s.Close()
 }
+
+func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
+	s, policy := f.Open(t), machine.Policy{Interval: 30 * time.Second}
+	defer s.Close()
+	b := newBox(t, s, Owner)
+	last := Base.Add(time.Hour)
+	b.send(t, s, b.Secret, last)
+	for _, step := range []struct {
+		name           string
+		do             func(at time.Time) error
+		at, shownAfter time.Duration // since the first check-in
+		shown          bool
+	}{
+		{"rejected while the machine checks in", nil, 30 * time.Second, time.Hour, false},
+		{"rejected while it is still present", nil, 90 * time.Second, 90 * time.Second, false},
+		{"absent afterwards", nil, 90 * time.Second, 5 * time.Minute, true},
+		{"back, and absent again", func(at time.Time) error { b.send(t, s, b.Secret, at); return nil }, 6 * time.Minute, time.Hour, false},
+	} {
+		if step.do == nil {
+			step.do = func(at time.Time) error { return s.NoteBehind(t.Context(), b.ID, policy, at) }
+		}
+		if err := step.do(last.Add(step.at)); err != nil {
+			t.Fatal(err)
+		}
+		all := store.Selection{Policy: policy, Now: last.Add(step.shownAfter)}
+		census, err := s.Census(t.Context(), all, "")
+		view := row(t, s, b.ID).View(policy, s.Epoch(), all.Now)
+		all.Blocker = wire.ConcernBehind
+		found, counted, listed := selected(t, s, all) != "", census.Blockers[all.Blocker] == 1, len(view.Readiness.Blockers) == 1
+		if got := [3]bool{found, counted, listed}; err != nil || got != [3]bool{step.shown, step.shown, step.shown} {
+			t.Errorf("%s: found, counted and listed are %v: %v", step.name, got, err)
+		}
+	}
+}

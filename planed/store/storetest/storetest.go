@@ -82,6 +82,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"CopyOfImageWaitsUntilAdmitted", imageRequests},
 		{"WrongCodesOfPersonAreLimited", guesses},
 		{"FloodRemovesNoOtherWaitingMachine", floods},
+		{"OutdatedCredentialMarksOnlyAbsentMachine", behindMarksOnlyAbsent},
 		{"SelectionFollowsChanges", selectionFollowsChanges},
 		{"AuditSinceFindsEntriesAfterClockWasSetBack", auditSinceWithClockSetBack},
 		{"AuditEntriesFormChain", auditChain},
