@@ -141,6 +141,9 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 		}
 		return nil, nil
 	}
+	if o.MTLSListener != nil {
+		return o.MTLSListener, nil
+	}
 	l, err := s.listenKept(o.MTLSListen, "--mtls-listen")
 	if err != nil {
 		return nil, err

@@ -43,6 +43,8 @@ type Options struct {
 	// Listener, if it is not nil, takes the place of Listen. The plane then has no admin socket, so a simulation can run
 	// it without any socket of the system.
 	Listener net.Listener
+	// MTLSListener, if it is not nil, takes the place of the socket at MTLSListen.
+	MTLSListener net.Listener
 
 	kept map[string]net.Listener // listeners that stay open while the plane is paused, by address
 }

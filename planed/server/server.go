@@ -295,6 +295,10 @@ func (s *Server) listen(mtls net.Listener) error {
 	if s.replica != nil {
 		s.replica.tickets.Use(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
 	}
+	if mtls != nil {
+		s.mtls = s.newMachineServer(s.public)
+		s.serving = append(s.serving, func() error { return s.mtls.ServeTLS(s.guard.listen(mtls), "", "") })
+	}
 	if l := o.Listener; l != nil {
 		s.attach(l, func() error { return s.public.ServeTLS(s.guard.listen(l), "", "") })
 		return nil
@@ -305,10 +309,6 @@ func (s *Server) listen(mtls net.Listener) error {
 			return err
 		}
 		s.attach(l, func() error { return s.public.ServeTLS(s.guard.listen(l), "", "") })
-	}
-	if mtls != nil {
-		s.mtls = s.newMachineServer(s.public)
-		s.serving = append(s.serving, func() error { return s.mtls.ServeTLS(s.guard.listen(mtls), "", "") })
 	}
 
 	s.admin = &http.Server{Handler: admin.Handler(s), ReadHeaderTimeout: 10 * time.Second, ErrorLog: errorLog, MaxHeaderBytes: maxHeaders}
