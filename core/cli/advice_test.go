@@ -34,13 +34,14 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 	f.Overview = wire.Overview{CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
+		GateReverted: true, UndoneRotations: []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust},
 		Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
 		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, First: box}},
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
 	}
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
-		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck} {
+		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck, wire.ConcernBehind, wire.ConcernRevived} {
 		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, First: box})
 	}
 	if caller.Role == wire.RoleOwner {

@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/attention"
@@ -12,7 +14,7 @@ import (
 func (a *API) overview(c *call) error { return c.answerOr(a.wholeOverview(c.ctx(), c.by())) }
 
 func (a *API) wholeOverview(ctx context.Context, by machine.By) (wire.Overview, error) {
-	return a.gather(ctx, by, a.addMachines, a.addOrders, a.addStragglers, a.addExpiring)
+	return a.gather(ctx, by, a.addMachines, a.addOrders, a.addRotations, a.addExpiring)
 }
 
 // ServerOverview returns the part of the overview that is about the server itself, and about keys.
@@ -22,7 +24,7 @@ func (a *API) ServerOverview(ctx context.Context, by machine.By) (wire.Overview,
 
 // NotifierOverview leaves out orders and certificates, which the notifier follows by itself.
 func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
-	return a.gather(ctx, machine.By{Owner: true}, a.addMachines, a.addStragglers)
+	return a.gather(ctx, machine.By{Owner: true}, a.addMachines, a.addRotations)
 }
 
 // gather returns the facts about the server, with further parts.
@@ -87,12 +89,15 @@ func (a *API) addOrders(ctx context.Context, by machine.By, doc *wire.Overview) 
 	return err
 }
 
-func (a *API) addStragglers(ctx context.Context, _ machine.By, doc *wire.Overview) error {
+func (a *API) addRotations(ctx context.Context, _ machine.By, doc *wire.Overview) error {
 	doc.Stragglers = map[string]int{}
-	for kind := range a.engines {
+	for _, kind := range slices.Sorted(maps.Keys(a.engines)) {
 		s, err := a.Store.RotationState(ctx, kind)
 		if err != nil {
 			return err
+		}
+		if s.Revived() {
+			doc.UndoneRotations = append(doc.UndoneRotations, kind)
 		}
 		if s.Running() {
 			tally, err := a.Store.Tally(ctx, kind, s.Moved, s.Excluded())

@@ -226,8 +226,9 @@ must ask again.
 A backup does not contain later changes, so deleted machines and tokens and locked people
 could return. --replay-audit applies these changes again from a copy of the audit log,
 which is the file of serve --audit-sink or the output of fleet audit --jsonl. It also lists
-the machines that cannot reconnect by themselves. If you have no such copy, accept the risk
-with --accept-lost-deletions.
+the machines that cannot reconnect by themselves and the rotations that the restore undoes,
+and requests those again where it can. If you have no such copy, accept the risk with
+--accept-lost-deletions.
 
 On a new host, first copy the saved files of the data directory. The restore refuses a
 directory whose root the machines of the backup do not trust.
@@ -297,6 +298,7 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 	}
 	if p := r.Replayed; p == nil {
 		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and people who were locked after it are unlocked")
+		line("undone", "any rotation after the backup; if a credential, gate token or root had leaked, it is valid again, so repeat its fleet rotate")
 	} else {
 		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.Shown())
 		for _, part := range []struct {
@@ -309,6 +311,9 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 		}
 		for _, l := range p.Lost {
 			line("lost", "%s %s: %s; if this machine has not reconnected after ten minutes, install it again (delete it first if fleet ls lists it)", l.Machine, l.Name, l.Why)
+		}
+		for _, u := range p.Undone {
+			line("undone", "%s", describeUndone(u))
 		}
 		for _, n := range p.NotApplied {
 			line("not applied", "entry %d, %s of %s: %s", n.Seq, n.Action, n.Subject, n.Why)
@@ -326,6 +331,25 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 	if r.Database != "" {
 		line("next", "the store is now a file; to run replicas, move the store to a new database with planed migrate --from")
 	}
+}
+
+func describeUndone(u restore.Undone) string {
+	switch u.Kind {
+	case wire.MaterialGate:
+		return "gate token: unless its file has the latest token, a retired one is valid again, and the plane starts a new rotation"
+	case wire.MaterialURL:
+		return "URL: if the data directory is as old as the backup, the retired URL is in use again; repeat fleet rotate url"
+	case wire.MaterialTrust:
+		return "root: if the data directory is as old as the backup, the retired root is in use again; repeat planed ca new-root and fleet rotate ca"
+	}
+	words := u.Machine + " " + u.Name + ": its old credential is valid again; "
+	switch {
+	case !u.Requested:
+		return words + "it was a suspected clone, so shut down the copy, then run fleet rotate " + u.Machine
+	case u.CredentialKind != "":
+		return words + "a rotation to " + u.CredentialKind + " is requested"
+	}
+	return words + "a rotation is requested"
 }
 
 type recoverOptions struct {

@@ -80,6 +80,27 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	return r.events(now, by.Actor, "machine.request", detail), nil
 }
 
+// Revival describes the credential rotations of one machine that a restore undid.
+type Revival struct {
+	Kind   machinecred.Kind // the kind that was last requested, or NoKind
+	Cloned bool             // the rotations locked out a copy, whose credential is valid again
+}
+
+// Revive marks the credential as valid again although it was retired, and requests a rotation. The request is always
+// a new one, because a retired secret may have answered a pending one. A suspected clone gets none: a user must
+// decide which host keeps the identity.
+func (r *Row) Revive(by By, v Revival, now time.Time) ([]audit.Event, error) {
+	r.RevivedAt, r.Asked.Rotate = now.UTC(), time.Time{}
+	r.CloneSuspected = r.CloneSuspected || v.Cloned
+	events := r.events(now, by.Actor, "credential.revive", nil)
+	if r.CloneSuspected {
+		r.Credential.Wish(cmp.Or(v.Kind, r.Credential.Keys.Toward))
+		return events, nil
+	}
+	asked, err := r.Ask(by, Wish{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
+	return append(events, asked...), err
+}
+
 // elsewhere reports whether kind differs from the credential kind that the machine uses or is switching to.
 func (r *Row) elsewhere(kind machinecred.Kind) bool {
 	k := &r.Credential.Keys

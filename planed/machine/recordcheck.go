@@ -240,7 +240,11 @@ func (r *Row) answer(echo wire.Requests) {
 	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
 	// ignore the kind and only rotate their secret.
 	if r.Credential.There() {
+		pending := !r.Asked.Rotate.IsZero()
 		clear(&r.Asked.Rotate, echo.Rotate)
+		if pending && r.Asked.Rotate.IsZero() {
+			r.RevivedAt = time.Time{}
+		}
 		if r.Asked.Rotate.IsZero() {
 			r.Credential.Keys.Toward = machinecred.NoKind
 		}

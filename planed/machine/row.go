@@ -49,6 +49,7 @@ type Row struct {
 	Credential   machinecred.Row
 	IssuedAt     time.Time // when the current generation was admitted or first used
 	StagedAt     time.Time // when the next credential generation was staged; zero if none is pending
+	RevivedAt    time.Time // see Revive; zero once the machine has rotated again
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
 	Told         Told
 	Asked        Asked
@@ -396,6 +397,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	r.Installation = secret.Digest{}
 	r.Advance = Advance{}
 	r.Labels, r.Told, r.Asked, r.StagedAt, r.CloneSuspected = nil, Told{}, Asked{}, time.Time{}, false
+	r.RevivedAt = time.Time{}
 	r.Gate = 0
 	r.GateUses = Uses{}
 	r.Versions = Versions{}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -50,21 +51,26 @@ type target interface {
 	store.Principals
 	store.Persons
 	store.JoinTokens
+	rotation.Store
 }
 
 // fate records what has happened to a machine since the backup.
 type fate struct {
-	admitted bool // the machine was admitted or readmitted, so the backup lacks its credential
-	promoted int
-	deleted  bool
+	admitted  bool // the machine was admitted or readmitted, so the backup lacks its credential
+	promoted  int
+	deleted   bool
+	rotated   bool   // a rotation was requested or completed
+	kind      string // the kind of credential that was last requested or used, if the log says
+	suspected bool   // the machine was a suspected clone
 }
 
 type replay struct {
-	st       target
-	out      *Replayed
-	machines map[string]*fate
-	order    []string
-	removed  map[string]bool // names of removed persons; later entries with such a name are about somebody else
+	st        target
+	out       *Replayed
+	machines  map[string]*fate
+	materials map[string]*material
+	order     []string
+	removed   map[string]bool // names of removed persons; later entries with such a name are about somebody else
 }
 
 func (p *replay) fate(id string) *fate {
@@ -85,6 +91,8 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	switch {
 	case kind == "machine":
 		return p.machine(ctx, e, name, by)
+	case kind == "material":
+		return p.material(ctx, e, name)
 	case kind == "person" && !p.removed[name]:
 		return p.person(ctx, e, name, by)
 	case e.Action == "image.retire":
@@ -104,6 +112,9 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 }
 
 func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by machine.By) error {
+	if strings.HasPrefix(e.Action, "credential.") || e.Action == "machine.request" || e.Action == "machine.clone_suspected" {
+		p.fate(id).credential(e)
+	}
 	switch e.Action {
 	case "machine.admit", "machine.readmit":
 		f := p.fate(id)

@@ -14,6 +14,9 @@
 // reconnect, and machines admitted after the backup never can. Such machines must be installed again. The audit
 // log shows which ones they are.
 //
+// The backup also accepts the secrets that later rotations retired. The replay marks each such rotation in the store,
+// where it needs attention until it is repeated, and requests it again unless that needs a user's decision.
+//
 // # Interruptions
 //
 // All changes are made to a copy next to the store. The last step renames the copy over the store. If the
@@ -81,13 +84,14 @@ type Replayed struct {
 	Until      wire.AuditHead `json:"until"` // last entry replayed; any later changes are lost
 	At         *wire.Time     `json:"at"`    // time of the last entry replayed
 	Entries    int            `json:"entries"`
-	Deleted    []string       `json:"deleted"`     // IDs of machines
-	Locked     []string       `json:"locked"`      // names of persons
-	Removed    []string       `json:"removed"`     // names of persons
-	Keys       []string       `json:"keys"`        // fingerprints of removed keys
-	Tokens     []string       `json:"tokens"`      // names of deleted tokens
-	Lost       []Lost         `json:"lost"`        // machines that may be unable to reconnect
-	NotApplied []NotApplied   `json:"not_applied"` // changes that could not be replayed and need manual review
+	Deleted    []string       `json:"deleted"`          // IDs of machines
+	Locked     []string       `json:"locked"`           // names of persons
+	Removed    []string       `json:"removed"`          // names of persons
+	Keys       []string       `json:"keys"`             // fingerprints of removed keys
+	Tokens     []string       `json:"tokens"`           // names of deleted tokens
+	Lost       []Lost         `json:"lost"`             // machines that may be unable to reconnect
+	NotApplied []NotApplied   `json:"not_applied"`      // changes that could not be replayed and need manual review
+	Undone     []Undone       `json:"undone,omitempty"` // rotations whose retired values can be valid again
 }
 
 // Lost is a machine that the restored plane may no longer recognize.
@@ -253,7 +257,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 			WithHint("use a complete copy of the audit log: the file of planed serve --audit-sink, or the output of fleet audit --jsonl")
 	}
 	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
-	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, removed: map[string]bool{}}
+	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*material{}, removed: map[string]bool{}}
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		if o.isRepeated && r.Replayed.Entries == 0 && e.Actor == actor {
@@ -276,6 +280,9 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	}
 	r.Replayed.Until, r.Replayed.At = c.head, c.at
 	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := p.revive(ctx, o.Now()); err != nil {
 		return err
 	}
 	return p.name(ctx)

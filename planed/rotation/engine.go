@@ -155,7 +155,9 @@ func (e *Engine) reload(ctx context.Context) error {
 		if s.position() != before.position() {
 			return nil, errMoved
 		}
-		return s.Adopt(primary, secondary, e.Now())
+		events, err := s.Adopt(primary, secondary, e.Now())
+		s.settleUndone()
+		return events, err
 	})
 	if err != nil {
 		return err
@@ -233,6 +235,10 @@ func (e *Engine) Problem() string {
 func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if s, err = e.Store.RotationState(ctx, e.Kind); err != nil {
 		return s, false, err
+	}
+	if s.needsRedo() {
+		s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.redo(e.Now()) })
+		return s, err == nil, err
 	}
 	if s.Running() && s.Run.Step == wire.StepWiden && s.Run.ToDigest.IsZero() {
 		h, err := e.Material.Make(s.Run.To)

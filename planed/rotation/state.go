@@ -26,6 +26,7 @@ type State struct {
 	// Signed is the signed statement that introduced Version. It is zero for the
 	// gate token, and for a value that was never rotated.
 	Signed Signed
+	Undone *Undone // nil unless a restore may have revived a value
 }
 
 // Signed holds a statement that announces a new URL or new trust roots, and a person's signature over it. This
@@ -525,10 +526,14 @@ func (s *State) end(now time.Time) []audit.Event {
 	}
 	s.Second, s.SecondDigest = 0, secret.Digest{}
 	r.EndedAt = now
+	s.settleUndone()
 	return []audit.Event{s.event(now, "plane", r.Outcome, map[string]string{"version": num(s.Version), "retired": num(retired)})}
 }
 
 func (s *State) event(now time.Time, by, what string, detail map[string]string) audit.Event {
+	if detail["version"] != "" && s.Kind != wire.MaterialGate { // a URL or root is no secret, and State.Replay needs it
+		detail["digest"] = s.Digest.Hex()
+	}
 	return audit.Event{At: now, Actor: by, Action: "rotation." + what, Subject: "material:" + s.Kind, Detail: detail}
 }
 
@@ -541,6 +546,11 @@ func (s *State) Clone() State {
 		r := *s.Run
 		r.Leave, r.Missed = slices.Clone(r.Leave), slices.Clone(r.Missed)
 		c.Run = &r
+	}
+	if s.Undone != nil {
+		u := *s.Undone
+		u.Live, u.Retired = slices.Clone(u.Live), slices.Clone(u.Retired)
+		c.Undone = &u
 	}
 	return c
 }

@@ -193,7 +193,7 @@ type Rotations struct {
 	Stuck     int // machines that keep sending checks but do not finish their rotation
 }
 
-// Change is a person's change to one machine. Exactly one of Rename, Label, Ask, Transfer and Delete
+// Change is a person's change to one machine. Exactly one of Rename, Label, Ask, Revive, Transfer and Delete
 // is set.
 type Change struct {
 	By       machine.By
@@ -201,6 +201,7 @@ type Change struct {
 	Rename   *string
 	Label    *LabelChange
 	Ask      *machine.Wish
+	Revive   *machine.Revival
 	Transfer *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
 	Delete   bool
 	// KeepOrders makes a Transfer keep the machine's waiting orders. By default, they are cancelled.
@@ -216,6 +217,8 @@ func (c Change) Apply(r *machine.Row) ([]audit.Event, error) {
 		return r.Label(c.By, c.Label.Set, c.Label.Remove, c.At)
 	case c.Ask != nil:
 		return r.Ask(c.By, *c.Ask, c.At)
+	case c.Revive != nil:
+		return r.Revive(c.By, *c.Revive, c.At)
 	case c.Transfer != nil:
 		return r.Transfer(c.By, *c.Transfer, c.At)
 	case c.Delete:

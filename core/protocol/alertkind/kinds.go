@@ -21,12 +21,15 @@ var Kinds = []Kind{
 	{Name: "old_backup", describe: oldBackup},
 	// This message arrives when the program works again, and tells people that they may have missed others.
 	{Name: "cannot_notify", Critical: true, Delay: time.Hour, describe: cannotNotify},
+	{Name: "rotation_undone", describe: undoneRotations},
 	{Name: "gate_reverted", describe: gateReverted},
 	{Name: "expiring", Notice: OwnEvents, count: func(doc *wire.Overview) int { return len(doc.Expiring) }},
 	{Name: KeyEnds, Notice: StartOnly, describe: endingKeys},
 
 	{Name: wire.ConcernBehind, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Outdated credentials", State: "rejected for an outdated credential", Blocker: wire.ConcernBehind}},
+	{Name: wire.ConcernRevived, Delay: 10 * time.Minute,
+		Machines: &Machines{Title: "Revived credentials", State: "whose old credential is valid again after a restore", Blocker: wire.ConcernRevived}},
 	{Name: wire.ConcernSilent, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Silent", State: "silent", Lifecycle: wire.LifecycleUnknown}},
 	{Name: wire.ConcernDown, Critical: true, Notice: OwnEvents,
@@ -100,6 +103,21 @@ func cannotNotify(doc *wire.Overview, _ time.Time) []Problem {
 	}
 	return one("the plane has failed to send notifications", showStatus,
 		OnPlaneHost(remedy.Fixes, "after fixing the cause, to retry at once", "systemctl restart planed"))
+}
+
+func undoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
+	const owner = "an owner of the plane"
+	add := func(material, name string, steps ...remedy.Step) {
+		if slices.Contains(doc.UndoneRotations, material) {
+			all = append(all, Problem{Subject: material, Summary: "a retired " + name + " is valid again after a restore", Steps: steps})
+		}
+	}
+	add(wire.MaterialGate, "gate token", remedy.Fix("", "rotate", "gate", "--leave-absent").By(owner))
+	add(wire.MaterialURL, "URL", remedy.Fix("repeat fleet rotate url; machines that had moved are cut off until then").By(owner),
+		remedy.Look("for the steps", "help", "rotate", "url"))
+	add(wire.MaterialTrust, "root", OnPlaneHost(remedy.Fixes, "to create another root", AsPlane+"ca new-root && systemctl reload planed"),
+		remedy.Fix("repeat fleet rotate ca with its pin; machines that had moved are cut off until then").By(owner))
+	return all
 }
 
 func gateReverted(doc *wire.Overview, _ time.Time) []Problem {

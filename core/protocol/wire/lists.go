@@ -136,6 +136,8 @@ type Overview struct {
 	CannotNotify bool `json:"cannot_notify,omitempty"`
 	// GateReverted means that a retired token was recently written to the gate token file. The plane keeps its current token.
 	GateReverted bool `json:"gate_reverted,omitempty"`
+	// UndoneRotations lists the kinds of material whose retired value is valid again after a restore.
+	UndoneRotations []string `json:"undone_rotations,omitempty"`
 }
 
 // ExpiringKey says when a key of a limited person ends.
@@ -159,9 +161,10 @@ type Concern struct {
 
 // Values of Concern.Kind. A machine within the silence that its label allows has neither of the first two.
 const (
-	ConcernSilent  = "silent"            // absent, although the agent did not say that it stops
-	ConcernDown    = "down"              // absent after a shutdown, a reboot or a restart of the agent
-	ConcernBehind  = "credential_behind" // absent, and a host presents its outdated credential; also the code of that blocker
+	ConcernSilent  = "silent"             // absent, although the agent did not say that it stops
+	ConcernDown    = "down"               // absent after a shutdown, a reboot or a restart of the agent
+	ConcernBehind  = "credential_behind"  // absent, and a host presents its outdated credential; also the code of that blocker
+	ConcernRevived = "credential_revived" // a restore undid its rotation; also the code of that blocker
 	ConcernBlocked = "blocked"
 	ConcernClone   = "clone_suspected"
 	ConcernVersion = CodeVersionFailed

@@ -50,6 +50,7 @@ func (f *Facts) subjectAt(place wire.MachinePlace) subject {
 // concernSteps has the steps for one machine with a concern. A kind without an entry only gets the command that lists its machines.
 var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
 	wire.ConcernBehind:  (*Facts).behind,
+	wire.ConcernRevived: (*Facts).revivedCredential,
 	wire.ConcernSilent:  (*Facts).absent,
 	wire.ConcernDown:    (*Facts).absent,
 	wire.ConcernNever:   (*Facts).neverChecked,
@@ -115,7 +116,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 		remove.Text = "the agent of " + m.arg + " is uninstalled"
 		return []remedy.Step{remove}
 	}
-	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind}, c.Kind)
+	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
 		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.id, m.who)}
 	}
@@ -164,6 +165,18 @@ func (f *Facts) behind(m subject) []remedy.Step {
 		remedy.Fix("if the rejected host is a copy, shut it down and start the original").By(atMachine),
 		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").By(atMachine),
 		remove}
+}
+
+func (f *Facts) revivedCredential(m subject) []remedy.Step {
+	switch {
+	case m.CloneSuspected:
+		return f.cloned(m)
+	case m.Presence == wire.Present:
+		return []remedy.Step{remedy.Fix("", "rotate", m.arg, "--wait").By(m.who)}
+	}
+	remove := deletion(m.arg, m.id, m.who)
+	remove.Text = "if it is on but stays absent, the backup has none of its credentials; before you install it again"
+	return []remedy.Step{remedy.Fix("start " + m.arg + "; it rotates when it checks in").By(atMachine), remove}
 }
 
 func (f *Facts) neverChecked(m subject) []remedy.Step {

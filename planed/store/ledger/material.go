@@ -18,13 +18,22 @@ import (
 
 // rotationRecord is the stored form of a rotation.State.
 type rotationRecord struct {
-	Version int64      `json:"version"`
-	Digest  hexDigest  `json:"digest,omitzero"`
-	Second  int64      `json:"second,omitempty"`
-	SDigest hexDigest  `json:"second_digest,omitzero"`
-	High    int64      `json:"high"`
-	Run     *runRecord `json:"run,omitempty"`
-	Signed  signed     `json:"signed,omitzero"`
+	Version int64         `json:"version"`
+	Digest  hexDigest     `json:"digest,omitzero"`
+	Second  int64         `json:"second,omitempty"`
+	SDigest hexDigest     `json:"second_digest,omitzero"`
+	High    int64         `json:"high"`
+	Run     *runRecord    `json:"run,omitempty"`
+	Signed  signed        `json:"signed,omitzero"`
+	Undone  *undoneRecord `json:"undone,omitempty"`
+}
+
+// undoneRecord is the stored form of a rotation.Undone.
+type undoneRecord struct {
+	High    int64       `json:"high"`
+	Live    []int64     `json:"live,omitempty"`
+	Retired []hexDigest `json:"retired,omitempty"`
+	Redone  bool        `json:"redone,omitempty"`
 }
 
 // signed is the stored form of a rotation.Signed.
@@ -64,6 +73,12 @@ func encodeRotation(s *rotation.State) []byte {
 			ProvedAt: utc(r.ProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
 			FromSigned: signed(r.FromSigned), ToSigned: signed(r.ToSigned)}
 	}
+	if u := s.Undone; u != nil {
+		rec.Undone = &undoneRecord{High: u.High, Live: u.Live, Redone: u.Redone}
+		for _, d := range u.Retired {
+			rec.Undone.Retired = append(rec.Undone.Retired, hexDigest(d))
+		}
+	}
 	return mustJSON(rec)
 }
 
@@ -91,6 +106,12 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 			Back: r.Back, Aborted: r.Aborted, Drill: r.Drill, Until: r.Until, By: r.By, StartedAt: r.StartedAt, StepAt: r.StepAt,
 			ProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
 			FromSigned: rotation.Signed(r.FromSigned), ToSigned: rotation.Signed(r.ToSigned)}
+	}
+	if u := rec.Undone; u != nil {
+		s.Undone = &rotation.Undone{High: u.High, Live: u.Live, Redone: u.Redone}
+		for _, d := range u.Retired {
+			s.Undone.Retired = append(s.Undone.Retired, secret.Digest(d))
+		}
 	}
 	return s, nil
 }

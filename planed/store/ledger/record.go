@@ -55,6 +55,7 @@ type credential struct {
 	Proven     bool        `json:"proven,omitempty"`
 	IssuedAt   time.Time   `json:"issued_at"`
 	StagedAt   time.Time   `json:"staged_at,omitzero"`
+	RevivedAt  time.Time   `json:"revived_at,omitzero"`
 
 	Mtls        bool      `json:"mtls,omitempty"`
 	Toward      uint8     `json:"toward,omitempty"` // machinecred.Kind
@@ -75,7 +76,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 			Generation: r.Credential.Generation, Current: hexDigest(r.Credential.Current),
 			Next: hexDigest(r.Credential.Next), Proven: r.Credential.Proven, IssuedAt: r.IssuedAt.UTC(), StagedAt: r.StagedAt.UTC(),
 			Mtls: k.Mtls, Toward: uint8(k.Toward), Key: hexDigest(k.Key), NextKey: hexDigest(k.Next), PastKey: hexDigest(k.Past),
-			CertifiedTo: r.CertifiedTo.UTC(),
+			CertifiedTo: r.CertifiedTo.UTC(), RevivedAt: r.RevivedAt.UTC(),
 		},
 		Told: r.Told,
 		Logs: r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
@@ -107,7 +108,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 			Keys: machinecred.Keys{Mtls: rec.Credential.Mtls, Toward: machinecred.Kind(rec.Credential.Toward), Key: secret.Digest(rec.Credential.Key),
 				Next: secret.Digest(rec.Credential.NextKey), Past: secret.Digest(rec.Credential.PastKey)},
 		},
-		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo,
+		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo, RevivedAt: rec.Credential.RevivedAt,
 		Told:           rec.Told,
 		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
 		CloneSuspected: rec.Clone, Gate: rec.Gate, Versions: rec.Versions,

@@ -1,0 +1,42 @@
+package machine
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// allBlockers returns the reported blockers, and those that only the plane knows. The latter are warnings, because
+// readiness is what the machine last reported.
+func (r *Row) allBlockers() []wire.Blocker {
+	all := append([]wire.Blocker{}, r.Told.Blockers...)
+	if since := r.Told.BehindSince; !since.IsZero() {
+		all = append(all, wire.Blocker{Code: wire.ConcernBehind, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
+			Detail: "a host presents an outdated credential of this machine; its disk was restored or copied",
+			Remedy: "restore the newer credential files in the agent's data directory, or delete the machine and install it again"})
+	}
+	if since := r.RevivedAt; !since.IsZero() {
+		all = append(all, wire.Blocker{Code: wire.ConcernRevived, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
+			Detail: "a restore of the plane undid a rotation, so the old credential is valid again",
+			Remedy: "run fleet rotate MACHINE --wait"})
+	}
+	return all
+}
+
+// BlockerCodes returns the codes under which a store indexes the machine. They can repeat. ShowsBlocker says
+// which of them count.
+func (r *Row) BlockerCodes() (codes []string) {
+	for _, b := range r.allBlockers() {
+		codes = append(codes, b.Code)
+	}
+	return codes
+}
+
+// ShowsBlocker reports whether a code of BlockerCodes applies to a machine with this presence.
+func ShowsBlocker(code, presence string) bool {
+	return code != wire.ConcernBehind || presence == wire.Absent
+}
+
+func (r *Row) blockers(presence string) []wire.Blocker {
+	return slices.DeleteFunc(r.allBlockers(), func(b wire.Blocker) bool { return !ShowsBlocker(b.Code, presence) })
+}

@@ -1,0 +1,112 @@
+package rotation
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/audit"
+)
+
+// Undone is what the audit log says about the rotations that a restored store is missing. Whether a retired value is
+// valid again also depends on the plane's files, so State.Revived decides that after the plane has read them.
+type Undone struct {
+	High int64 // the highest version in the log
+	// Live lists the gate token versions that were valid at the end of the log. All others up to High were retired.
+	Live []int64
+	// Retired lists the URLs or roots that were retired. Their versions prove nothing, because a plane numbers the
+	// values in its files itself.
+	Retired []secret.Digest
+	Redone  bool // the plane has started a gate rotation because of the restore
+}
+
+func (u *Undone) retired(kind string, h Holding) bool {
+	if kind == wire.MaterialGate {
+		return h.Version <= u.High && !slices.Contains(u.Live, h.Version)
+	}
+	return slices.Contains(u.Retired, h.Digest)
+}
+
+// Revived reports whether the state accepts a value that was retired before a restore.
+func (s *State) Revived() bool {
+	return s.Undone != nil && slices.ContainsFunc(s.Kept(), func(h Holding) bool {
+		return s.Accepts(h.Version, h.Digest) && s.Undone.retired(s.Kind, h)
+	})
+}
+
+// settleUndone keeps the log's versions from being reused, and forgets the log once no retired value is valid. Call it
+// only after the files were adopted, which can contain one of those versions.
+func (s *State) settleUndone() {
+	if s.Undone == nil {
+		return
+	}
+	s.Skip(s.Undone.High)
+	if !s.Revived() {
+		s.Undone = nil
+	}
+}
+
+// needsRedo is true only for the gate token, because a user must sign a URL or root.
+func (s *State) needsRedo() bool {
+	return s.Kind == wire.MaterialGate && !s.Running() && s.Revived() && !s.Undone.Redone
+}
+
+// redo starts the rotation that replaces a revived gate token. It does so once, so that an owner can abort it.
+func (s *State) redo(now time.Time) ([]audit.Event, error) {
+	if !s.needsRedo() {
+		return nil, nil
+	}
+	s.Undone.Redone = true
+	return s.Start(Begin{By: "local:restore"}, now)
+}
+
+// Replay adds an audit entry about this material to s.Undone. The entry must be newer than s. Replay reports whether
+// the entry retired a value.
+func (s *State) Replay(e wire.AuditEntry) (retires bool) {
+	if s.Undone == nil {
+		s.Undone = &Undone{}
+	}
+	u := s.Undone
+	for _, h := range s.Kept() {
+		if h.Version > u.High {
+			u.Live = append(u.Live, h.Version)
+		}
+	}
+	number := func(key string) int64 {
+		n, _ := strconv.ParseInt(e.Detail[key], 10, 64) // 0 if it is missing
+		return n
+	}
+	u.High = max(u.High, s.High, number("to"), number("version"), number("second"))
+	switch step := strings.TrimPrefix(e.Action, "rotation."); step {
+	case "start":
+		u.Live = append(u.Live, number("to"))
+	case "adopt", wire.RotationDone, wire.RotationAborted, wire.RotationDrilled:
+		u.Live, u.Redone = []int64{number("version"), number("second")}, false
+		if s.Kind != wire.MaterialGate {
+			s.replaySigned(step, e.Detail["digest"])
+		}
+		return slices.ContainsFunc(s.Kept(), func(h Holding) bool { return u.retired(s.Kind, h) })
+	}
+	return false
+}
+
+// replaySigned retires all known values except the one in use.
+func (s *State) replaySigned(step, inUse string) {
+	u := s.Undone
+	current, err := secret.ParseDigest(inUse)
+	if err != nil { // an older planed wrote the entry
+		if step != wire.RotationAborted {
+			u.Retired = append(u.Retired, s.Digest)
+		}
+		return
+	}
+	for _, h := range s.Kept() {
+		if !slices.Contains(u.Retired, h.Digest) {
+			u.Retired = append(u.Retired, h.Digest)
+		}
+	}
+	u.Retired = slices.DeleteFunc(u.Retired, func(d secret.Digest) bool { return d == current })
+}
