@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 		const noInline = `fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.com/... encoding/json/... encoding/asn1 regexp/... text/... mime/...
 			archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...`
 		for _, packages := range strings.Fields(noInline) {
-			flags = append(flags, "-gcflags", packages+"=-l")
+			flags = append(flags, "-gcflags", packages+"=-l -dwarf=false")
 		}
 		return programs.Build(dir, flags, "agentd", "agentd-shim")
 	}))

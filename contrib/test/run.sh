@@ -1,13 +1,13 @@
 #!/bin/sh
 # Runs the tests: contrib/test/run.sh first|rest|race [FLAG OF GO TEST...]
 #
-#   first  all tests that do not call tier.Slow; they need no root and install nothing
-#   rest   the tests that the last run of "first" has left, with the programs that it has built
+#   first  the tests outside the system packages that do not call tier.Slow; they need no root and install nothing
+#   rest   the system packages, and the tests that the last run of "first" has left, with the programs that it has built
 #   race   the short tests in "first" of the product's packages that have goroutines, with the race detector
 #
 # As root on Linux, the end-to-end tests start their own hosts. Tests that cannot run here are skipped, and the
 # last lines list them with the reasons. RACE=1 enables the race detector in every mode.
-# "race" lists its tests in .cache/tests-passed. If FLEET_PASSED names that file, "first" does not repeat them.
+# "race" lists its tests in .cache/tests-passed. If FLEET_PASSED names that file, the other modes do not repeat them.
 set -eu
 cd "$(dirname "$0")/../.."
 . contrib/test/goenv.sh
@@ -20,6 +20,14 @@ if [ "${RACE:-}" = 1 ] || [ "${1:-}" = race ]; then
   flags="$flags -race"
   CGO_ENABLED=1
 fi
+
+# The system packages test several real programs together, or the tools for that. Even linking them takes too long for make test.
+system='^\./(agentd/e2e|contrib/bench|contrib/test/(access|e2e|lab|model|moving|pgtest|released|replicas|wallclock|year)|planed/store/postgres|planed/storemove)(/|$)'
+skip_passed=${FLEET_PASSED:+-count=1 -exec $PWD/contrib/test/skippassed.sh}
+
+packages_with_tests() {
+  go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's,^fleet.example/fleet,.,'
+}
 
 # source_digest covers every file of the checkout that git does not ignore, and the settings of the run.
 source_digest() {
@@ -45,12 +53,11 @@ running_programs() {
 case ${1:-} in
 first)
   shift
-  flags="$flags $*"
-  if [ -n "${FLEET_PASSED:-}" ]; then flags="$flags -count=1 -exec $PWD/contrib/test/skippassed.sh"; fi
+  flags="$flags $* $skip_passed"
   export FLEET_TIER=first FLEET_BIN="$PWD/bin"
   mkdir -p .cache
   rm -f $left
-  go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's,^fleet.example/fleet,.,' >.cache/tests-packages
+  packages_with_tests | grep -vE "$system" >.cache/tests-packages
   running_programs | grep -xFf .cache/tests-packages >.cache/tests-programs
   status=0
   echo "Unit tests:"
@@ -67,10 +74,11 @@ first)
     make --no-print-directory "artifact-$(go env GOHOSTOS)-$(go env GOHOSTARCH)" >/dev/null
     # The packages that wait longest start first.
     go run ./contrib/test/testrun -leave $left.programs -- $flags -count=1 \
-      ./agentd/e2e ./contrib/test/moving ./planed/cli ./core/cli/clitest $(cat .cache/tests-programs) || exit 1
+      ./core/cli/clitest ./planed/cli $(cat .cache/tests-programs) || exit 1
     echo "$digest" >.cache/tests-digest
   fi
   cat $left.programs $left.units >$left
+  echo "Left to make test-all: all tests in $(packages_with_tests | grep -cE "$system") system packages, such as contrib/test/e2e"
   if [ "$(uname -s)" != Linux ]; then contrib/test/linuxonly.sh; fi
   exit $status
   ;;
@@ -78,7 +86,11 @@ rest)
   # Each further platform compiles the standard library twice. The tests under qemu and the linter compile for the others too.
   if [ "${FLEET_RELEASES:-}" = all ]; then make --no-print-directory --old-file=build artifacts >/dev/null; fi
   contrib/test/portable.sh
-  FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -resume $left -- $flags -count=1
+  export FLEET_BIN="$PWD/bin"
+  FLEET_TIER=first go run ./contrib/test/testrun -leave $left.system -- $flags $skip_passed -count=1 \
+    ./agentd/e2e ./contrib/test/moving $(packages_with_tests | grep -E "$system")
+  cat $left.system $left >$left.all
+  exec go run ./contrib/test/testrun -resume $left.all -- $flags -count=1
   ;;
 race)
   # A package without goroutines and locks is covered by its callers. The scripts of clitest run programs that lack the detector.

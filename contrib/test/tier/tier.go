@@ -3,6 +3,8 @@
 // A test belongs to make test, unless it calls Slow or needs a host, a release or a database. make test skips it then, and
 // testrun writes down its name. make test-all goes on with exactly these names, and fails if one of them does not run. So
 // every test runs once, and no test can be in neither tier. A plain go test runs both tiers.
+//
+// contrib/test/run.sh also leaves whole packages to make test-all.
 package tier
 
 import (
