@@ -57,6 +57,10 @@ func namespaces() *syscall.SysProcAttr {
 // When a limit is reached, at the start or later, the error names the limit and the hint
 // says how to raise it.
 func TestReachedLimitIsNamedWithRemedy(t *testing.T) { // R35
+	var sysctls unix.Statfs_t
+	if unix.Statfs("/proc/sys/user", &sysctls) == nil && sysctls.Flags&unix.ST_RDONLY != 0 {
+		t.Skip("/proc/sys is read-only, as in most containers")
+	}
 	if !runInside(t, namespaces()) {
 		return
 	}
