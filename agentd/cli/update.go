@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -108,8 +109,14 @@ func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 // why the agent keeps its version.
 func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
-	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil || st.Artifact == b.ID {
+	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
 		return err
+	}
+	if st.Artifact == b.ID {
+		if servicestate.Read(e.dirs.Data).Outdated == nil {
+			return nil
+		}
+		return e.update(ctx, b) // applies the service files
 	}
 	current := filepath.Join(e.dirs.Data, agentpath.CurrentLink)
 	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.

@@ -139,7 +139,9 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 			add(wire.OrderWaitsClone)
 		}
 		for _, b := range m.Readiness.Blockers {
-			if b.Severity == wire.SeverityBlock && wire.HoldsOrders(b.Code) && holdsBack(b.Code, o.Terms) {
+			// A released agent ignores a vendor's blocker, so that shows only once the machine has named it in a claim.
+			holds := wire.HoldsOrders(b.Code) && !wire.IsVendorCode(b.Code)
+			if holds && b.Severity == wire.SeverityBlock && holdsBack(b.Code, o.Terms) {
 				add(b.Code)
 			}
 		}

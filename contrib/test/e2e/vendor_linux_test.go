@@ -64,6 +64,7 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 			t.Fatalf("%v: %s", err, c.sh(h, "erin", "cat ~/enroll.err"))
 		}
 		c.types("cat /proc/$(pgrep -u erin -o -x agentd)/cgroup", 0, "acme.slice")
+		c.types("sh fleet-join.sh --service-manager systemd >/dev/null 2>&1 && cat /proc/$(pgrep -u erin -o -x agentd)/cgroup", 0, "/fleet-agent.service")
 	})
 
 	t.Run("root installs the plugin for all users", func(t *testing.T) {

@@ -50,7 +50,8 @@ var (
 	personChooses = regexp.MustCompile(`(team add|--key|--invite|person add|token add|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
 		`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
 	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
-	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/cli/support/fanout/fanout.go"}
+	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/cli/support/fanout/fanout.go",
+		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go"}
 )
 
 // unfilled returns the first command in a message that has a word which the program should have filled in, or "".

@@ -142,6 +142,9 @@ func watch(step steps.ServiceStep, stderr io.Writer) int {
 			conn.Close()
 		}
 	}
+	if err := os.WriteFile(filepath.Join(step.Dirs.Data, steps.WatchingFile), nil, 0o600); err != nil {
+		fmt.Fprintln(stderr, err)
+	}
 	signal.Ignore(syscall.SIGHUP)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()

@@ -97,16 +97,25 @@ func (s *Service) RegisteredUnit(ctx context.Context) (string, error) {
 	return rendered.Unit, nil
 }
 
-// anyMentionsData searches only for the end of the data directory's path, because a file may contain the rest in escaped form.
 func (s *Service) anyMentionsData(ctx context.Context, files []sdk.File) (bool, error) {
 	for _, f := range files {
 		have, err := ReadFile(ctx, s.Host, f)
 		if err != nil {
 			return false, err
 		}
-		if bytes.Contains(have, []byte("fleet-agent/"+path.Base(s.Spec.DataDir)+"/")) {
+		if mentions(have, s.Spec.DataDir) {
 			return true, nil
 		}
 	}
 	return false, nil
+}
+
+// mentions searches only for the end of the data directory's path, because a file may contain the rest in escaped form.
+func mentions(file []byte, data string) bool {
+	return bytes.Contains(file, []byte("fleet-agent/"+path.Base(data)+"/"))
+}
+
+// NamesOtherInstallation reports whether a service file in a home directory starts another agent than the one in `data`.
+func NamesOtherInstallation(file []byte, data string) bool {
+	return agentpath.PerHost(data) && bytes.Contains(file, []byte("fleet-agent/")) && !mentions(file, data)
 }

@@ -3,12 +3,14 @@ package osservice
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/plugins/sdk"
 )
 
 func TestNoManagerSaysWhy(t *testing.T) {
@@ -30,5 +32,32 @@ func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
 	_, _, err := launcher.Best(ctx, plugin.Managers{Names: []string{"systemd", "plain"}}, agentpath.User)
 	if err == nil || fault.Of(err).Exit != fault.Interrupted {
 		t.Errorf("got %v, want an interrupt", err)
+	}
+}
+
+// detecting is a service manager that only answers Detect.
+type detecting struct {
+	Manager
+	err error
+}
+
+func (d detecting) Detect(context.Context, sdk.Host) (sdk.Detection, error) {
+	return sdk.Detection{Score: 10, Scopes: []sdk.Scope{sdk.ScopeUser}}, d.err
+}
+func (detecting) Description() sdk.Description { return sdk.Description{} }
+func (detecting) Close() error                 { return nil }
+
+func TestFailedDetectIsNamed(t *testing.T) {
+	var warning string
+	managers := map[string]Manager{"acme": detecting{err: errors.New("panic: a bug")}, "plain": detecting{}}
+	launcher := Launcher{
+		Launch: func(_ context.Context, name string) (Manager, error) { return managers[name], nil },
+		Host:   func(sdk.Description) sdk.Host { return nil },
+		Notef:  t.Logf,
+		Warnf:  func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },
+	}
+	_, _, err := launcher.Best(t.Context(), plugin.Managers{Names: []string{"acme", "plain"}}, agentpath.User)
+	if err != nil || !strings.Contains(warning, "acme failed: panic: a bug") {
+		t.Errorf("got %v, and the warning %q", err, warning)
 	}
 }

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,11 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		return ServiceOutcome{}, nil
 	}
 	st, _ := c.inst.Status(ctx)
-	if why := c.limit(st.Sessions); why != nil {
+	why := c.limit(st.Sessions)
+	if c.remote || !c.inst.lacksRoot() {
+		why = cmp.Or(c.unwritable(ctx), why)
+	}
+	if why != nil {
 		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.ours}
 		return outcome, c.keep(ctx, why)
 	}
@@ -58,8 +63,13 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	return ServiceOutcome{}, errors.Join(failure, c.closeJournal(ctx, j))
 }
 
-// keep records why the old files stay.
+// keep records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
 func (c *serviceChange) keep(ctx context.Context, why *wire.Blocker) error {
+	if c.remote || !c.inst.lacksRoot() {
+		if err := c.writeFiles(ctx, c.missing); err != nil {
+			c.inst.env.warn("%v", err)
+		}
+	}
 	state := c.state
 	state.Version = c.req.Version
 	state.Outdated = why

@@ -70,7 +70,7 @@ func (s ServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutc
 		return ServiceOutcome{NeedsWorkstation: true}, nil
 	case pluginUnavailable(err):
 		why := outdated("the machine cannot run the plugin: "+err.Error(), updateOverSSH)
-		return ServiceOutcome{NeedsWorkstation: true, Outdated: why}, nil
+		return ServiceOutcome{NeedsWorkstation: true, Outdated: why}, c.keep(ctx, why)
 	}
 	return outcome, err
 }
@@ -124,7 +124,7 @@ func (c *serviceChange) worthTrying(ctx context.Context) bool {
 	warns := c.state.Outdated != nil && c.state.Version == c.req.Version
 	switch {
 	case err != nil:
-		return !pluginUnavailable(err)
+		return fault.CodeOf(err) != plugin.CodeMissing
 	case !c.differs:
 		return warns
 	}

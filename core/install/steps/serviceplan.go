@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -32,7 +33,7 @@ type serviceChange struct {
 	inst     *Installation
 	req      ServiceRequest
 	launch   func(ctx context.Context, version, name string) (osservice.Manager, error)
-	versions []string // the versions that may have written the old files, most likely first
+	versions []string // the versions that may have written the old files; the last one is req.Version
 	remote   bool     // the step runs on the workstation, and must not trust the data directory
 	ours     []servicestate.Written
 
@@ -43,7 +44,9 @@ type serviceChange struct {
 
 	// Set by compare.
 	old     layout
-	edited  []string // files that differ between the versions, and that an administrator changed
+	edited  []string   // files that differ between the versions, and that an administrator changed
+	foreign bool       // one of them belongs to another installation in a shared home
+	missing []sdk.File // old files that are not on the disk
 	differs bool
 }
 
@@ -111,7 +114,8 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 	return err
 }
 
-// findOld returns the layout of the plugin that wrote the files on the disk, or else that of the first one that works.
+// findOld returns the layout of the plugin that wrote the old files. If that one is gone, it prefers the new plugin, because
+// any other may have been left for being broken.
 // It adds what each plugin renders to c.ours, because released installs recorded no hashes.
 func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 	var best *layout
@@ -132,16 +136,13 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 		}
 		l.Files = rendered.Files
 		c.ours = append(c.ours, osservice.Hashes(l.Files)...)
-		if !differ {
+		if !differ || slices.Equal(osservice.Hashes(l.Files), c.state.Written) {
 			return l, nil
 		}
-		best = cmp.Or(best, &l)
+		best = &l
 	}
 	if best == nil {
 		return layout{}, failure
-	}
-	if len(c.state.Written) == 0 && best.Version != c.req.Version { // a released install wrote this, and it was edited since
-		c.state.Written = osservice.Hashes(best.Files)
 	}
 	return *best, nil
 }
@@ -179,6 +180,8 @@ func (c *serviceChange) compare(ctx context.Context) (err error) {
 	c.old.Files = plan.old
 	c.next.Files = plan.next
 	c.edited = plan.edited
+	c.foreign = slices.ContainsFunc(c.edited, func(path string) bool { return osservice.NamesOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
+	c.missing = slices.DeleteFunc(slices.Clone(plan.old), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
 	c.differs = mustRestart || plan.differs
 	return nil
 }
@@ -255,7 +258,7 @@ func outdated(why, remedy string) *wire.Blocker {
 const (
 	updateOverSSH   = "to apply the new ones, run over SSH: fleet update MACHINE; or run the bundle on the machine: sh fleet-join.sh"
 	updateWithSudo  = "to apply the new ones, let %s use sudo without a password, install this version of the plugin on your workstation, and run over SSH: fleet update MACHINE"
-	moveEditsAway   = "to apply the new ones, move the file away and run: fleet update MACHINE; without SSH, run: fleet restart MACHINE --or-order"
+	moveEditsAway   = "to apply the new ones, move the file away and run: fleet update MACHINE"
 	updateWhenFixed = "read the cause with fleet logs MACHINE, then run fleet update MACHINE with a version that works"
 )
 
@@ -263,14 +266,38 @@ const (
 func (c *serviceChange) limit(sessions int) *wire.Blocker {
 	needsRoot := slices.ContainsFunc(c.next.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
 	switch {
-	case len(c.edited) > 0:
-		return outdated(strings.Join(c.edited, " and ")+" was edited", moveEditsAway)
 	case !c.remote && (needsRoot || c.inst.lacksRoot()):
 		return outdated("only root can change them", fmt.Sprintf(updateWithSudo, c.inst.Facts.User))
 	case c.remote && !c.switches() && c.old.Record.Unit != c.next.Record.Unit: // only the old plugin can stop the old service
 		return outdated("the plugin renames a system service", "to apply the new ones, run fleet uninstall MACHINE, and install again")
 	case !c.sparesSessions && sessions > 0:
 		return outdated("a restart by "+c.next.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
+	case c.foreign:
+		return outdated("another host that shares the home directory wrote "+c.edited[0], "to give this host its own service, run fleet install for it again")
+	case len(c.edited) > 0 && c.remote: // these come last, so that nobody removes a file that fleet cannot replace
+		return outdated(c.describeEdits(), moveEditsAway)
+	case len(c.edited) > 0:
+		return outdated(c.describeEdits(), moveEditsAway+"; without SSH, run: fleet restart MACHINE --or-order")
+	}
+	return nil
+}
+
+func (c *serviceChange) describeEdits() string {
+	return strings.Join(c.edited, " and ") + " was edited, or written by a version that is no longer installed"
+}
+
+// unwritableScript prints something if the nearest existing directory above $1 cannot be written.
+const unwritableScript = `d=${1%/*}
+while [ -n "$d" ] && [ ! -e "$d" ]; do d=${d%/*}; done
+[ -w "${d:-/}" ] || echo unwritable`
+
+// unwritable returns a warning if the new files cannot be written, as with a read-only /etc.
+func (c *serviceChange) unwritable(ctx context.Context) *wire.Blocker {
+	for _, f := range c.next.Files {
+		out, _ := c.inst.Remote.RunOK(ctx, f.Owner == "root" && c.remote, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
+		if len(out) > 0 {
+			return outdated(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)
+		}
 	}
 	return nil
 }

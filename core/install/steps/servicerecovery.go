@@ -18,6 +18,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
+// WatchingFile is the file in the data directory that the recovery service creates when it starts.
+const WatchingFile = "service.watching"
+
 // maxJournal limits the journal, in bytes.
 const maxJournal = 8 << 20
 
@@ -84,14 +87,33 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 	if err := c.writeFiles(ctx, l.Files); err != nil {
 		return err
 	}
+	watching := path.Join(l.Spec.DataDir, WatchingFile)
+	os.Remove(watching)
 	if err := c.activate(ctx, s); err != nil {
 		return err
+	}
+	if !appears(ctx, watching) { // a service that exits at once can look as if it were running
+		return fmt.Errorf("the service %s does not start", rendered.Unit)
 	}
 	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
 	if err == nil && !st.AtBoot {
 		err = fmt.Errorf("%s cannot start a service at boot", l.Record.Manager)
 	}
 	return err
+}
+
+// appears waits for a file to be created.
+func appears(ctx context.Context, file string) bool {
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	for pauses := agentPauses(); ; {
+		if _, err := os.Lstat(file); err == nil {
+			return true
+		}
+		if pauses.Wait(ctx) != nil {
+			return false
+		}
+	}
 }
 
 // closeJournal marks a change as finished, and removes the recovery service. j can be nil.
@@ -111,6 +133,7 @@ func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
 			return err
 		}
 	}
+	os.Remove(path.Join(c.inst.Dirs.Data, WatchingFile))
 	return durable.Remove(c.journalFile())
 }
 
