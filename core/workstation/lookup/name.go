@@ -25,8 +25,18 @@ func CheckWord(word string) error {
 	return nil
 }
 
-// AtPlane looks up a machine at the plane by ID or name. Unless "exact" is set, a unique prefix also matches.
+type exactKey struct{}
+
+// Exactly returns a context in which no lookup accepts a prefix.
+func Exactly(ctx context.Context) context.Context { return context.WithValue(ctx, exactKey{}, true) }
+
+// IsExact reports whether ctx comes from Exactly.
+func IsExact(ctx context.Context) bool { return ctx.Value(exactKey{}) != nil }
+
+// AtPlane looks up a machine at the plane by ID or name. A unique prefix also matches, unless "exact" is set or ctx
+// comes from Exactly.
 func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
+	exact = exact || IsExact(ctx)
 	if m, ok := fromBatch(ctx, p, word, exact); ok {
 		return m, nil
 	}

@@ -94,14 +94,10 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, er
 }
 
 func (r *orOrder) findMachine(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	m, err := r.client.FindMachine(ctx, c, word)
-	if r.sel.IgnoreMissing && fault.CodeOf(err) == "ambiguous" { // web-1 can be gone, while web-10 and web-11 exist
-		return fanout.LinkedExactly(ctx, c, word)
+	if r.sel.Spec.Destructive {
+		ctx = lookup.Exactly(ctx)
 	}
-	if err == nil && r.sel.Spec.Destructive && word != m.Name && word != m.ID {
-		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q; this command does not accept an abbreviated name", word)
-	}
-	return m, err
+	return r.client.FindMachine(ctx, c, word)
 }
 
 // findWaiting fills awaitsAlone, if a machine seems to need no order and has orders that wait.

@@ -48,7 +48,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	if found {
 		return ofLink(l), nil
 	}
-	l, found, several := p.Links().Find(word, false)
+	l, found, several := p.Links().Find(word, lookup.IsExact(ctx))
 	begins := found || several != nil
 	_, client, err := c.Factory.Connect()
 	if err != nil {

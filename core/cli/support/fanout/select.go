@@ -169,13 +169,13 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 	ctx = lookup.WithBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
 	var missing []string
 	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
+		if i == len(s.words.Typed) {
+			ctx = lookup.Exactly(ctx)
+		}
 		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
 			continue // a range can have gaps
 		}
 		m, err := find(ctx, c, word)
-		if i >= len(s.words.Typed) {
-			err = checkExact(word, m, err)
-		}
 		if s.IgnoreMissing && isMissing(err) {
 			missing = append(missing, word)
 			continue
@@ -220,14 +220,6 @@ func (s *Selection) adviseIgnoring(err error) error {
 	}
 	f := fault.Of(err)
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n--ignore-missing skips the machines that are gone already"))
-}
-
-// checkExact turns the result for an abbreviation into an error.
-func checkExact(word string, m lookup.Machine, err error) error {
-	if err == nil && m.Name != word && m.ID != word || err != nil && fault.Of(err).Code == "ambiguous" && !strings.Contains(err.Error(), word+" (") {
-		return lookup.NoMachine(word, nil)
-	}
-	return err
 }
 
 // listed returns the machines that the selector and the patterns match.
@@ -289,8 +281,8 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 		switch {
 		case known[word]:
 		case !nameset.IsPattern(word):
-			m, err := find(ctx, c, word)
-			if err := checkExact(word, m, err); err != nil {
+			m, err := find(lookup.Exactly(ctx), c, word)
+			if err != nil {
 				return nil, fmt.Errorf("--except: %w", err)
 			}
 			except = append(except, m.ID) // its link may have an older name
