@@ -17,7 +17,7 @@ const maxCandidates = 100
 
 // match resolves a MACHINE argument from the fleet CLI and adds the matching machines to doc. A complete ID
 // matches only that machine. Any other argument is tried first as an exact name, and then as the prefix of a
-// name or ID.
+// name or ID, unless it is a retired name.
 func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 	if wire.IsMachineID(f.match) {
 		r, err := a.Store.Machine(c.ctx(), f.match)
@@ -30,7 +30,8 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		return err
 	}
 	sel := f.Selection
-	places, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
+	places, retired, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
+	doc.Retired = retired
 	switch {
 	case err != nil:
 		return err
@@ -54,15 +55,21 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 }
 
 // named finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
-// instead. On return, sel contains the name or prefix filter of the last search.
-func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) ([]wire.MachinePlace, error) {
+// instead. A retired name is never a prefix, because a job that still uses it would act on another machine. On return,
+// sel contains the name or prefix filter of the last search.
+func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) (places []wire.MachinePlace, retired bool, err error) {
 	sel.Name = word
-	places, err := a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
+	places, err = a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
 	if err != nil || len(places) > 0 || !orPrefix {
-		return places, err
+		return places, false, err
+	}
+	retired, err = a.Store.IsRetired(ctx, word)
+	if err != nil || retired {
+		return nil, retired, err
 	}
 	sel.Name, sel.Prefix = "", word
-	return a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
+	places, err = a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
+	return places, false, err
 }
 
 // resolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
@@ -99,7 +106,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 			var sel store.Selection
 			places := []wire.MachinePlace{{ID: word}}
 			if !wire.IsMachineID(word) {
-				places, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
+				places, _, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
 			}
 			if err == nil && len(places) == 1 {
 				err = a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error {

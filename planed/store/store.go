@@ -165,6 +165,8 @@ type Machines interface {
 	// deleted machine and ErrNotFound for an unknown one.
 	Edit(ctx context.Context, id string, change Change) (*machine.Row, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
+	// IsRetired reports whether a machine had this name until it was renamed or deleted. Another machine may have it now.
+	IsRetired(ctx context.Context, name string) (bool, error)
 	// CountMachines returns the number of machines that are not deleted, without reading the disk.
 	CountMachines() int
 	// EachMachine calls f for every machine that is not deleted, ordered by ID. No

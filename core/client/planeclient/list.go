@@ -105,6 +105,7 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 		}
 		if page.More == 0 {
 			page.Similar = nil
+			page.Retired = false
 			return each(page)
 		}
 	}

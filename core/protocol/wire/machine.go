@@ -145,6 +145,8 @@ type Machines struct {
 	More int `json:"more,omitempty"`
 	// Similar suggests names if no machine matches MachineFilter.Match; see SimilarNames.
 	Similar []string `json:"similar,omitempty"`
+	// Retired means that MachineFilter.Match is the name of a deleted or renamed machine, and so was not tried as a prefix.
+	Retired bool `json:"retired,omitempty"`
 	// Paged means that Machines is one page of the list, sorted by name and ID.
 	Paged    bool      `json:"paged,omitempty"`
 	Machines []Machine `json:"machines"`

@@ -2,6 +2,7 @@ package lookup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,6 +25,9 @@ func CheckWord(word string) error {
 	}
 	return nil
 }
+
+// ErrRetired is the cause of AtPlane's error for the name of a deleted or renamed machine. Such a name is never a prefix.
+var ErrRetired = errors.New("the name is retired")
 
 type exactKey struct{}
 
@@ -60,6 +64,10 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	switch {
 	case len(fit) == 1 && found.More == 0:
 		return fit[0], nil
+	case found.Retired:
+		f := NoMachine(word, nil).WithHint("the machine with this name was deleted or renamed; fleet ls lists the machines")
+		f.Err = ErrRetired
+		return none, f
 	case len(fit) == 0:
 		err := NoMachine(word, found.Similar)
 		if exact && slices.ContainsFunc(found.Machines, func(m wire.Machine) bool { return standsFor(word, m, false) }) {

@@ -204,6 +204,7 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 		if err != nil {
 			return out, err
 		}
+		name := r.Name
 		outcome, events, err := r.Admit(a, now)
 		if err != nil {
 			return out, err
@@ -213,6 +214,7 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 			return out, nil
 		}
 		t.PutMachine(r)
+		t.retireName(name, r)
 		return out, t.Append(events...)
 	}
 	r, events := machine.New(wire.NewMachineID(), a, now)
@@ -240,6 +242,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		if r.Deleted != nil {
 			return &store.GoneError{Deleted: r.Gone()}
 		}
+		name := r.Name
 		installation := r.Installation
 		versions := r.Told.Releases
 		events, err := ch.Apply(r)
@@ -256,6 +259,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 			}
 		}
 		t.PutMachine(r)
+		t.retireName(name, r)
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)
@@ -278,6 +282,19 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		return nil, err
 	}
 	return out, nil
+}
+
+// retireName records the name that r had before a change, if the change took it away.
+func (t *tx) retireName(name string, r *machine.Row) {
+	isLost := r.Name != name || r.Deleted != nil
+	if name != "" && isLost {
+		t.Put(RetiredNames, []byte(name), []byte(r.ID))
+	}
+}
+
+// IsRetired implements store.Machines.
+func (s *Ledger) IsRetired(ctx context.Context, name string) (bool, error) {
+	return view(ctx, s, func(t Reader) (bool, error) { return t.Get(RetiredNames, []byte(name)) != nil, nil })
 }
 
 // Machine reads one row.

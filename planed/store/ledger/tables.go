@@ -59,12 +59,15 @@ const (
 
 	// A planed without wire.FeatureBases neither reads nor changes this.
 	VersionHealth Table = "version_health" // see healthPrefix, and machine ID → machine ID
+
+	// A planed that does not retire names neither reads nor changes this.
+	RetiredNames Table = "retired_name" // name → ID of the last machine that lost it, by a rename or a deletion
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
 	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
-	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth}
+	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth, RetiredNames}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"context"
+	"errors"
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
@@ -26,9 +27,9 @@ func Linked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, 
 	return m, err
 }
 
-// NoteFullName names the machine that a prefix stands for, before the command acts on it. JSON has the name anyway.
+// NoteFullName names the machine that a prefix stands for, before the command acts on it.
 func NoteFullName(c *command.Call, word string, m lookup.Machine) {
-	if word != m.Name && word != m.ID && !c.WantsJSON() {
+	if word != m.Name && word != m.ID {
 		c.Notef("fleet: %s stands for %s", word, m.Label())
 	}
 }
@@ -63,6 +64,8 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 		return withLink(p, m), nil
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
+	case errors.Is(err, lookup.ErrRetired):
+		return lookup.Machine{}, err
 	case several != nil && f.Exit == fault.NotFound:
 		return lookup.Machine{}, several
 	case found && f.Exit == fault.NotFound:
