@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/inherited"
 )
 
 // Main runs one command and returns its exit code.
@@ -29,6 +30,10 @@ func App(version string) *command.App {
 	return &command.App{
 		Name: "agentd", Summary: "connect this machine to its plane, and let people run commands on it", Version: version, Examples: examples,
 		Flags: new(globalOptions).flags(),
+		Around: func(ctx context.Context, _ *command.Call, run func(context.Context) error) error {
+			inherited.CloseOnExec() // enroll, start and other commands leave processes in the background
+			return run(ctx)
+		},
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
 			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),

@@ -88,7 +88,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	defer flush()
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
-		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen, Repaired: repair.Repaired}
+		Children: inheritedChildren(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen, Repaired: repair.Repaired}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
@@ -127,7 +127,7 @@ const socketsEnv = "FLEET_AGENTD_SOCKETS"
 // already has. It holds their process IDs, separated by commas.
 const childrenEnv = "FLEET_AGENTD_CHILDREN"
 
-func inherited(list string) (pids []int) {
+func inheritedChildren(list string) (pids []int) {
 	for _, f := range strings.Split(list, ",") {
 		if pid, err := strconv.Atoi(f); err == nil && pid > 1 {
 			pids = append(pids, pid)

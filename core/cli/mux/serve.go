@@ -26,6 +26,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/inherited"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -58,6 +59,9 @@ func serveCommand(b installenv.Build, runFor RunFor) *command.Command {
 
 // runMux serves on the socket "shared". If that is "", it serves only the parent process.
 func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared string, runFor RunFor) error {
+	if shared != "" {
+		inherited.Close() // this process outlives the job that started it
+	}
 	base, err := installenv.New(b, c)
 	if err != nil {
 		return err
