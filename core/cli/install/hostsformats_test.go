@@ -90,7 +90,7 @@ left out, because Ansible does not reach them over SSH: here
 fleet does not use these variables of the inventory: ansible_password
 `
 	t.Setenv("HOME", t.TempDir())
-	t.Setenv("LC_ALL", "C.UTF-8")
+	t.Setenv("LC_ALL", "C")
 	if got := hostsIn(t, "hosts", []byte(inventory)); strings.ReplaceAll(got, "yes,", "yes ") != want {
 		t.Errorf("got\n%s", got)
 	}
@@ -101,6 +101,20 @@ const listedInventory = `{"_meta": {"hostvars": {"a": {"ansible_host": "{{ looku
 func TestInventoryWithTemplateIsRefused(t *testing.T) {
 	if got := hostsIn(t, "hosts.json", []byte(listedInventory)); !strings.Contains(got, "the host a of the hosts file: ansible_host is a template") {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestInventoryWithCommentInValueIsRefused(t *testing.T) {
+	for name, value := range map[string]string{
+		"ansible_user":             "bob  # checked",
+		"ansible_host":             "10.0.0.9 ; moved",
+		"ansible_port":             "# default",
+		"ansible_private_key_file": "/keys/db # new",
+	} {
+		listed := fmt.Sprintf(`{"_meta": {"hostvars": {"a": {%q: %q}}}, "g": {"hosts": ["a"]}}`, name, value)
+		if got := hostsIn(t, "hosts.json", []byte(listed)); !strings.Contains(got, name) || !strings.Contains(got, "move the comment") {
+			t.Errorf("%s: got %q", name, got)
+		}
 	}
 }
 

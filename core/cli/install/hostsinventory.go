@@ -12,9 +12,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -65,6 +67,7 @@ func runAnsible(ctx context.Context, c *command.Call, program string, args ...st
 	cmd := exec.CommandContext(ctx, program, args...)
 	// Otherwise Ansible only warns about a source that it cannot parse, and lists the rest.
 	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true", "PAGER=cat", "ANSIBLE_PAGER=cat")
+	cmd.Env = append(cmd.Env, "LC_ALL="+utf8Locale()) // Ansible refuses to start with any other encoding
 	cmd.Stderr = c.Stderr.Lines()
 	cmd.WaitDelay = time.Second
 	out, err := cmd.StdoutPipe()
@@ -80,6 +83,14 @@ func runAnsible(ctx context.Context, c *command.Call, program string, args ...st
 		cancel()
 	}
 	return text, cmp.Or(readErr, cmd.Wait())
+}
+
+// utf8Locale returns a UTF-8 locale that needs no installation.
+func utf8Locale() string {
+	if runtime.GOOS == "darwin" {
+		return "en_US.UTF-8"
+	}
+	return "C.UTF-8"
 }
 
 // ansibleDefaults are the settings of ansible.cfg and of Ansible's variables for the hosts that have none of their own.
@@ -150,6 +161,18 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 	}
 	return "", nil
 }
+
+// word is like text, for a value that cannot contain a comment. In a [GROUP:vars] section, Ansible makes the rest of the
+// line part of the value.
+func (v inventoryVariables) word(names ...string) (string, error) {
+	text, err := v.text(names...)
+	if trailingComment().MatchString(text) {
+		return "", fmt.Errorf("%s is %q, because Ansible reads the comment as part of the value; move the comment to its own line", names[len(names)-1], text)
+	}
+	return text, err
+}
+
+var trailingComment = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|\s)[#;]`) })
 
 // usedVariables are the variables that fleet reads. It names the others, without their values.
 var usedVariables = []string{"ansible_connection", "ansible_host", "ansible_ssh_host", "ansible_user", "ansible_ssh_user", "ansible_port", "ansible_ssh_port",
@@ -255,10 +278,10 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 
 // addInventoryHost prefers the variables in the sequence in which Ansible's connection plugin ssh does.
 func addInventoryHost(list *hostList, host string, variables inventoryVariables, defaults ansibleDefaults, groups []string) error {
-	address, addressErr := variables.text("ansible_ssh_host", "ansible_host")
-	user, userErr := variables.text("ansible_ssh_user", "ansible_user")
-	port, portErr := variables.text("ansible_ssh_port", "ansible_port")
-	identity, identityErr := variables.text("ansible_ssh_private_key_file", "ansible_private_key_file")
+	address, addressErr := variables.word("ansible_ssh_host", "ansible_host")
+	user, userErr := variables.word("ansible_ssh_user", "ansible_user")
+	port, portErr := variables.word("ansible_ssh_port", "ansible_port")
+	identity, identityErr := variables.word("ansible_ssh_private_key_file", "ansible_private_key_file")
 	route, routeErr := variables.route(defaults, list.base.SSH)
 	if err := errors.Join(addressErr, userErr, portErr, identityErr, routeErr); err != nil {
 		return err
