@@ -49,7 +49,8 @@ func emptyDocument() *openapi3.T {
 	return &openapi3.T{
 		OpenAPI: "3.0.3",
 		Info: &openapi3.Info{Title: "fleet control plane", Version: "1", License: &openapi3.License{Name: "Apache-2.0"},
-			Description: "Ignore unknown fields in answers. The plane refuses unknown fields in requests from people, and ignores them in requests from machines."},
+			Description: "Ignore unknown fields in answers, and expect more values than x-extensible-enum lists. An older plane may omit required fields that were added later. " +
+				"The plane refuses unknown fields in requests from people, and ignores them in requests from machines."},
 		Components: &openapi3.Components{
 			Responses: openapi3.ResponseBodies{"Error": {Value: failure}},
 			SecuritySchemes: openapi3.SecuritySchemes{
@@ -138,7 +139,7 @@ func (all schemas) content(body any) openapi3.Content {
 	return openapi3.NewContentWithJSONSchemaRef(all.of(reflect.TypeOf(body)))
 }
 
-// strictDocument returns the published document, changed so that an undescribed field is an error.
+// strictDocument returns the published document, changed so that an undescribed field or state is an error.
 var strictDocument = sync.OnceValues(func() (*openapi3.T, error) {
 	doc, err := openapi3.NewLoader().LoadFromData([]byte(OpenAPI))
 	if err != nil {
@@ -146,6 +147,11 @@ var strictDocument = sync.OnceValues(func() (*openapi3.T, error) {
 	}
 	for _, s := range doc.Components.Schemas {
 		s.Value.AdditionalProperties.Has = new(false)
+		for name, field := range s.Value.Properties {
+			if name != "code" { // machines and their plugins choose codes too
+				field.Value.Enum, _ = field.Value.Extensions[knownValuesKey].([]any)
+			}
+		}
 	}
 	return doc, nil
 })

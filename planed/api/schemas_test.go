@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,9 +13,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// schemas collects the JSON schemas of named structs. No field is marked as required, because requests
-// and older planes leave fields out.
+// schemas collects the JSON schemas of named structs. A field is required if Go always encodes it, unless
+// it is in optionalInRequests.
 type schemas openapi3.Schemas
+
+// optionalInRequests has the fields for which the plane has a default.
+var optionalInRequests = []string{"EventsRequest.machines", "EventsRequest.since"}
 
 func (all schemas) of(t reflect.Type) *openapi3.SchemaRef {
 	switch reflect.New(t).Interface().(type) {
@@ -77,6 +81,11 @@ func (all schemas) addFields(s *openapi3.Schema, t reflect.Type) {
 			}
 			field.Value.Nullable = true
 		}
-		s.Properties[cmp.Or(name, f.Name)] = field
+		name = cmp.Or(name, f.Name)
+		s.Properties[name] = field
+		if !strings.Contains(options, "omit") && !slices.Contains(optionalInRequests, t.Name()+"."+name) {
+			s.Required = append(s.Required, name)
+		}
+		listKnownValues(field.Value, t.Name()+"."+name)
 	}
 }
