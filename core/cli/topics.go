@@ -34,16 +34,30 @@ for their own failures. A usage error is 2 there too.
 
 fleet run, and order wait for a batch, return 3 if some machines failed, and 8 if none failed
 and some still wait. With one machine that has run the command, fleet run returns the exit code
-of the command.
+of the command, but 3 instead of 8 if a selector chose the machine. See also fleet help strict.
 
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
 contains the exit code, and a code that fleet help code explains.`},
+	{Name: "strict", Summary: "the rules for scripts and jobs", Text: `
+Set FLEET_STRICT=1 in every script, or pass --strict. Programs named fleet-NAME inherit it.
+
+  - Machine names are exact. A label or fact key that no machine has is an error.
+  - An empty selection fails in commands that act or wait, such as exec, run, cp and wait.
+    Lists, and commands that converge on a state, succeed.
+  - With --json or --jsonl, one machine gives the same document and exit code as many.
+  - Output in JSON is always a string. If it is not UTF-8, a _b64 field has the exact bytes.
+  - Piped input is an error unless you pass -i or -n. A closed, empty pipe is fine.
+  - A time limit exits 8 unless something else failed. An order that its machine kills at
+    --timeout counts as failed.
+  - A successful --detach reports "ok": true, and ls -o name prints no header.
+  - An install fails if the agent would not survive a logout.`},
 	helpcodes.CodeTopic(),
 	helpcodes.SchemaTopic(),
 	{Name: "selectors", Summary: "how to name one machine, or select many", Index: selectorFlags, Text: `
 MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines
 match, the command fails and lists them. delete, uninstall and host unlink cannot be undone
 and accept no prefix. A prefix never ends inside a number, so db1 does not stand for db10.
+The name of a deleted or renamed machine is never a prefix, and strict mode accepts none.
 
 Commands that connect to a machine search the links on this computer first, then ask the
 plane. An exact match always wins over a prefix. A prefix therefore needs the plane; the

@@ -43,7 +43,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 			return nil, err
 		}
 	}
-	values, sources, err := inv.parseFlags()
+	values, sources, err := inv.parseFlags(std.Getenv)
 	if err != nil {
 		return nil, fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
 	}
@@ -70,6 +70,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 	if a.JSONNotes && call.WantsJSON() {
 		call.Stderr.note = &wire.Note{Schema: wire.SchemaNote}
 	}
+	call.Strict = inv.strict
 	call.NoHeader = values.Bool(noHeaderFlag)
 	call.noInput = values.Bool(noInputFlag)
 	call.Bind(inv.flags)

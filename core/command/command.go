@@ -130,7 +130,7 @@ type Command struct {
 	// NoConfig disables loading the configuration, so that the command works even if the configuration is invalid.
 	NoConfig bool
 	// FailureExit, if not 0, replaces the exit code of all failures except usage errors
-	// and interrupts. ssh, for example, uses 255.
+	// and interrupts, and in strict mode time limits. ssh, for example, uses 255.
 	FailureExit int
 }
 
@@ -191,6 +191,8 @@ type Call struct {
 	// command mixes both formats.
 	JSON, JSONLines bool
 	NoHeader        bool // tables omit their header
+	// Strict turns off the conveniences that are meant for a terminal (see StrictFlag).
+	Strict bool
 
 	ctx     context.Context
 	dir     string
@@ -359,8 +361,8 @@ func (a *App) run(ctx context.Context, args []string, std IO) int {
 func (a *App) report(std IO, inv *invocation, err error) int {
 	f := fault.Of(err)
 	exit := f.Exit
-	if inv != nil && inv.leaf != nil && inv.leaf.FailureExit != 0 && exit != fault.Usage && exit != fault.Interrupted {
-		exit = inv.leaf.FailureExit
+	if inv != nil && inv.leaf != nil {
+		exit = ReplaceExit(exit, inv.leaf.FailureExit, inv.strict)
 	}
 	var passed *Exit
 	if asExit(err, &passed) {
@@ -373,6 +375,17 @@ func (a *App) report(std IO, inv *invocation, err error) int {
 	}
 	PrintError(std.Stderr, a.Name, f)
 	return exit
+}
+
+// ReplaceExit applies Command.FailureExit to the exit code of a failure.
+func ReplaceExit(exit, failureExit int, strict bool) int {
+	switch {
+	case failureExit == 0, exit == fault.Usage, exit == fault.Interrupted:
+		return exit
+	case strict && exit == fault.NotYet:
+		return exit
+	}
+	return failureExit
 }
 
 // PrintError prints an error and its hint as text. All lines but the first are indented.

@@ -22,6 +22,7 @@ type Flag struct {
 	hidden      bool
 	required    bool
 	keepSpace   bool
+	onInStrict  bool
 
 	store             func(values *cli.Context)
 	set, given, typed *bool

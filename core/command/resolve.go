@@ -21,6 +21,7 @@ type invocation struct {
 	rest    []string // the remote command and its arguments (see RestRequired and RestFollows)
 	raw     []string // the unparsed arguments for Command.Raw or an external command
 	json    bool     // print errors as JSON documents
+	strict  bool     // see Call.Strict; set by parseFlags
 	help    bool
 	all     bool // the help lists all commands, not only the basic ones
 	topic   *Topic

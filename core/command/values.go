@@ -18,7 +18,7 @@ import (
 // It uses the flag types from urfave/cli, but avoids cli.App.Run, which needs text/template for its help
 // pages. Linking text/template makes the linker keep every exported method in the program, which would cost
 // agentd about 2 MB of memory.
-func (inv *invocation) parseFlags() (values *cli.Context, sources map[string]Source, err error) {
+func (inv *invocation) parseFlags(getenv func(string) string) (values *cli.Context, sources map[string]Source, err error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	sources = map[string]Source{}
@@ -39,13 +39,13 @@ func (inv *invocation) parseFlags() (values *cli.Context, sources map[string]Sou
 		return nil, nil, errors.New(misuse(err, inv.flags))
 	}
 	set.Visit(func(f *flag.Flag) { sources[f.Name] = FromCommandLine })
-	return cli.NewContext(nil, set, nil), sources, nil
+	return cli.NewContext(nil, set, nil), sources, inv.applyStrict(set, sources, getenv)
 }
 
 // define returns the flag as urfave/cli declares it. It has no alias, because resolve has replaced aliases already.
 func (f *Flag) define() cli.Flag {
 	var variables []string
-	if f.variable != "" {
+	if f.variable != "" && f.name != strictFlag {
 		variables = []string{f.variable}
 	}
 	switch f.kind {

@@ -20,7 +20,7 @@ type restartOptions struct {
 	via     reach.Reach
 }
 
-var restartSpec = fanout.Spec{Does: "restart", Linked: true}
+var restartSpec = fanout.Spec{Does: "restart", Acts: true, Linked: true}
 
 func restartCommand(via reach.Reach) *command.Command {
 	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find}}

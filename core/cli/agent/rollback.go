@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-var rollbackSpec = fanout.Spec{Does: "roll back", Linked: true}
+var rollbackSpec = fanout.Spec{Does: "roll back", Acts: true, Linked: true}
 
 type rollbackOptions struct {
 	orOrder agentmaint.Options

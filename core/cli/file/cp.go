@@ -29,10 +29,11 @@ import (
 type cpOptions struct {
 	recursive bool
 	inPlace   bool
+	timeout   time.Duration
 	workspace reach.WorkspaceFlag
 }
 
-var cpSpec = fanout.Spec{Does: "copy to it", Linked: true}
+var cpSpec = fanout.Spec{Does: "copy to it", Acts: true, Linked: true}
 
 func cpCommand(via reach.Reach) *command.Command {
 	var opts cpOptions
@@ -66,16 +67,20 @@ failure, the same command finishes the copy in the same place, and skips what ha
 			opts.workspace.Flag(),
 			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
 			inPlaceFlag(&opts.inPlace),
+			command.Duration(&opts.timeout, "timeout", 0, "give up on a machine after `D`; 0 means no limit"),
 		).With(cpSpec.Flags()...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCp(ctx, c, via, opts) }),
 	}
 }
 
 func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions) error {
+	if opts.timeout < 0 {
+		return fault.Usagef("--timeout must not be negative")
+	}
 	args := slices.Clone(c.Args)
 	last := len(args) - 1
 	set := MachineOfPath(args[last])
-	if fanout.IsSet(set) {
+	if fanout.IsSet(set) || c.AlwaysLists() {
 		args[last] = strings.TrimPrefix(args[last], set)
 	} else {
 		set = ""
@@ -118,7 +123,7 @@ type copyPlan struct {
 // toNamedDestination copies the sources to the one place that DST names.
 func (p *copyPlan) toNamedDestination(ctx context.Context, c *factory.Call) error {
 	copier := &copier{copyPlan: p, call: c}
-	summary, err := copier.copyAll(ctx)
+	summary, err := copier.copyInTime(ctx)
 	if summary != nil && c.WantsJSON() {
 		if err := c.Print(copier.machine().About(summary)); err != nil {
 			return err
@@ -131,7 +136,7 @@ func (p *copyPlan) toNamedDestination(ctx context.Context, c *factory.Call) erro
 func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	copier := &copier{copyPlan: p, call: one.Call, selected: one.Machine}
 	copier.returnsProblem = len(p.sources) == 1 && !p.opts.recursive
-	summary, err := copier.copyAll(ctx)
+	summary, err := copier.copyInTime(ctx)
 	if summary == nil {
 		return fanout.ExitOutcome(err)
 	}
@@ -146,6 +151,22 @@ type copier struct {
 	agents   map[string]*reach.Agent // by copyPlace.machine
 	// returnsProblem makes the problem of a single file an error instead of a note, so that many machines share one message.
 	returnsProblem bool
+}
+
+// copyInTime is copyAll with the limit of --timeout, which includes the time to connect.
+func (cp *copier) copyInTime(ctx context.Context) (*wire.Copy, error) {
+	if cp.opts.timeout == 0 {
+		return cp.copyAll(ctx)
+	}
+	within, cancel := context.WithCancel(ctx) // not a deadline, so that the copy ends as it does after an interrupt
+	defer cancel()
+	defer time.AfterFunc(cp.opts.timeout, cancel).Stop()
+	summary, err := cp.copyAll(within)
+	if err == nil || within.Err() == nil || ctx.Err() != nil {
+		return summary, err
+	}
+	return nil, fault.New(fault.NotYet, "timed_out", "the copy did not finish within %s (--timeout)", cp.opts.timeout).
+		WithHint("run the same command again to continue it")
 }
 
 // copyAll copies all sources and returns a summary. The summary is nil if the whole copy failed.

@@ -120,6 +120,9 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
+	if c.AlwaysLists() && opts.document == nil {
+		return opts.installOneAsList(ctx, e, request)
+	}
 	return opts.installOne(ctx, e, c, request)
 }
 
@@ -202,7 +205,7 @@ func (opts *installOptions) check(c *command.Call) error {
 }
 
 // installOne installs on the host that the argument names. The ten steps are in package install.
-func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c *factory.Call, o install.Options) error {
+func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c *factory.Call, o install.Options) (err error) {
 	plane, client, err := e.Call.Factory.Connect()
 	loggedIn := err == nil
 	if !loggedIn {
@@ -270,7 +273,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if !c.WantsJSON() {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
 	}
-	defer warnOfLogout(c.Notef, doc)
+	defer func() { err = cmp.Or(err, checkLogout(c.Call, doc)) }()
 	if err := noteGivenName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
 		return err
 	}
@@ -283,12 +286,36 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
 }
 
-// warnOfLogout ends an install with the command that keeps its agent running, if fleet could not run that command.
-func warnOfLogout(notef func(string, ...any), doc *wire.Install) {
-	if b := doc.StopsAtLogout; b != nil {
-		notef("fleet: warning: %s, and so will its sessions", b.Detail)
-		if b.Remedy != "" {
-			notef("To fix this, run on %s: %s", doc.Host, b.Remedy)
+// checkLogout ends an install with the command that keeps its agent running, if fleet could not run that command. This is
+// an error in strict mode, and otherwise a warning.
+func checkLogout(c *command.Call, doc *wire.Install) error {
+	b := doc.StopsAtLogout
+	if c.Strict && b == nil {
+		b = loginBound(doc.Machine)
+	}
+	if b == nil {
+		return nil
+	}
+	fix := ""
+	if b.Remedy != "" {
+		fix = "To fix this, run on " + doc.Host + ": " + b.Remedy
+	}
+	if c.Strict {
+		return fault.New(fault.Refused, b.Code, "the agent is installed, but will not survive a logout").WithHint("%s", cmp.Or(fix, b.Detail))
+	}
+	c.Notef("fleet: warning: %s, and so will its sessions", b.Detail)
+	if fix != "" {
+		c.Notef("%s", fix)
+	}
+	return nil
+}
+
+// loginBound returns the blocker of an agent that a logout stops in spite of lingering, or nil.
+func loginBound(m *wire.Machine) *wire.Blocker {
+	for _, b := range m.Readiness.Blockers {
+		if b.Code == wire.CodeLoginBound {
+			return &wire.Blocker{Code: b.Code, Detail: fault.SuggestedBy("the machine", b.Remedy)}
 		}
 	}
+	return nil
 }

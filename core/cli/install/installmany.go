@@ -85,7 +85,22 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	})
 }
 
-func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
+// installOneAsList is installOne with the output and the exit codes of installMany.
+func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.Env, o install.Options) error {
+	host := []lookup.Machine{{Name: o.Host}}
+	return manyHosts.Over(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.One) (what fanout.Outcome, err error) {
+		opts.document = func(doc *wire.Install) {
+			what.Document = doc
+			if doc != nil && doc.Machine != nil {
+				what.Machine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
+			}
+		}
+		err = opts.installOne(ctx, e, at.Call, o)
+		return what, err
+	})
+}
+
+func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options) (_ fanout.Outcome, err error) {
 	in, err := r.env.Installer(r.plane, r.client)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -95,7 +110,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if err != nil {
 		return what, err
 	}
-	defer warnOfLogout(at.Notef, doc)
+	defer func() { err = cmp.Or(err, checkLogout(at.Call.Call, doc)) }()
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)

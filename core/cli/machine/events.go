@@ -79,7 +79,9 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	if err != nil {
 		return err
 	}
-	fanout.NoteSelector(ctx, c.Call, client, filter, len(ids))
+	if err := fanout.CheckSelector(ctx, c.Call, client, filter, len(ids)); err != nil {
+		return err
+	}
 	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
 		if ids, err = withReplaced(ctx, client, ids, names, filter.Except); err != nil {
 			return err

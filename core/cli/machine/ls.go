@@ -132,6 +132,9 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 			return err
 		}
 	}
+	if err := fanout.RequireKnownKeys(ctx, c.Call, client, filter); err != nil {
+		return err
+	}
 	source := sourceOf(client, filter, words)
 	switch {
 	case opts.counts:
@@ -149,8 +152,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	if err := printMachines(ctx, c.Call, layout, listed); err != nil {
 		return err
 	}
-	fanout.NoteSelector(ctx, c.Call, client, filter, listed.count)
-	return nil
+	return fanout.CheckSelector(ctx, c.Call, client, filter, listed.count)
 }
 
 // requireReleases returns an error if the plane would show every machine without a version.

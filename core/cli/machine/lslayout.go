@@ -31,6 +31,9 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	if err != nil {
 		return listLayout{}, err
 	}
+	if c.Strict && len(columns) == 1 && !opts.counts && !opts.csv() {
+		c.NoHeader = true // a loop would take the header for a machine
+	}
 	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
 	layout.links = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {

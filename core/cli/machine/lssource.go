@@ -62,11 +62,14 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	names := n.words.Typed
 	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
 	for i, name := range names {
-		if m, ok := unique[name]; ok && i > 0 {
+		if m, ok := unique[name]; ok && i > 0 && isAccepted(ctx, name, m) {
 			list.Machines = append(list.Machines, m)
 			continue
 		}
 		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
+		if len(found.Machines) > 0 && !isAccepted(ctx, name, found.Machines[0]) {
+			found = wire.Machines{}
+		}
 		switch {
 		case err == nil && len(found.Machines) == 0:
 			err = lookup.NoMachine(name, found.Similar)
@@ -87,6 +90,11 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	planeclient.SortMachines(list.Machines)
 	list.Machines = slices.CompactFunc(list.Machines, func(a, b wire.Machine) bool { return a.ID == b.ID })
 	return list, nil
+}
+
+// isAccepted reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
+func isAccepted(ctx context.Context, word string, m wire.Machine) bool {
+	return !lookup.IsExact(ctx) || word == m.Name || word == m.ID
 }
 
 // exactly returns the machines of a set. Like a pattern, a range lists the machines that exist.

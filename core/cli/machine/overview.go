@@ -42,7 +42,8 @@ its exit code is 0 even without a login or a plane.
 
 --check works as a Nagios plugin. The first line sums up, and the exit code is 0 (OK), 1 (WARNING),
 2 (CRITICAL) or 3 (UNKNOWN). On a member's computer, it also covers what the plane cannot see: the
-team, its releases and the depot.`,
+team, its releases and the depot. A token cannot see them, so the result is UNKNOWN instead of OK,
+unless you add --strict.`,
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.check, "check", "print and exit as a Nagios plugin does"),
 			command.Bool(&opts.greet, "greet", "").Hidden(),

@@ -66,6 +66,8 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 		return worstOf(items), nil
 	case s.lacksUsage:
 		return checkResult{}, errors.New("the depot has not said how full it is")
+	case s.LacksTeam && c.Strict && c.Factory.Identity.HasToken():
+		return checkResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
 	case s.LacksTeam:
 		return checkResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")
 	}

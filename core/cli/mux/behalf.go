@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/cli/support/mux/server"
 	"fleet.example/fleet/core/cli/support/reach"
@@ -45,6 +46,7 @@ func processSettings(environ []string) (out []string) {
 	for _, kv := range environ {
 		name, _, _ := strings.Cut(kv, "=")
 		switch {
+		case name == cmdflags.StrictVariable: // each command reads it from its client's environment
 		case strings.HasPrefix(name, "FLEET_"), strings.HasPrefix(name, "SSL_CERT_"), strings.HasPrefix(name, "LC_"),
 			strings.HasSuffix(strings.ToUpper(name), "_PROXY"), slices.Contains([]string{"USER", "LANG", "TZ", "GODEBUG"}, name):
 			out = append(out, kv)

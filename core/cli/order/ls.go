@@ -285,7 +285,7 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 	}
 	machines, err := client.NamesAndIDs(ctx, f)
 	if err == nil {
-		fanout.NoteSelector(ctx, c, client, f, len(machines))
+		err = fanout.CheckSelector(ctx, c, client, f, len(machines))
 	}
 	ids := map[string]bool{}
 	for _, p := range machines {

@@ -85,6 +85,9 @@ func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ba
 	if err != nil {
 		return err
 	}
+	if err := fanout.RequireKnownKeys(ctx, c.Call, client.Client, wire.MachineFilter{Selector: selection.Selector()}); err != nil {
+		return err
+	}
 	draft.Job = job
 	client.Batches.DryRun = selection.DryRun
 	client.SkipsCache = draft.AcceptGap

@@ -34,7 +34,7 @@ type runOptions struct {
 	submitOnly bool
 }
 
-var runSpec = fanout.Spec{Does: "run the command", Cheap: true, Paced: true}
+var runSpec = fanout.Spec{Does: "run the command", Acts: true, Cheap: true, Paced: true}
 
 func runCommand(via reach.Reach) *command.Command {
 	opts := new(runOptions)
@@ -56,7 +56,8 @@ fleet help files explains --file, --fetch and --each. fleet help rollouts explai
 verification, pacing and times.
 
 The exit code is 0 if all succeeded, 3 if some failed, and 8 if none failed and some still wait.
-With one machine that has run the command, it is that of the command.
+With one machine that has run the command, it is that of the command, but 3 instead of 8 if a
+selector chose the machine. See also fleet help strict.
 
 --jsonl prints output and results as fleet exec does. --json prints one document, with up to
 1 MiB of "stdout" and of "stderr" for each machine. An order that has not ended has the status

@@ -38,7 +38,7 @@ The machine keeps up to 8 KiB of the command until it removes the order's output
 
 // batchFormFlag is for scripts, which cannot know how many machines a selector has matched.
 func batchFormFlag(into *bool) command.Flag {
-	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine")
+	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine").OnInStrict()
 }
 
 func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool) error {

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true, Paced: true}
+var orderSubmitSpec = fanout.Spec{Does: "submit the order", Acts: true, Cheap: true, Paced: true}
 
 func submitCommand(via reach.Reach) *command.Command {
 	opts := &runOptions{submitOnly: true}

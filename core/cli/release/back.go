@@ -81,7 +81,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
-	typed, err := opts.selection(c.Args[1:])
+	typed, err := opts.checkedSelection(ctx, c, o.client)
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 }
 
 func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Release, version string, opts *promoteOptions) error {
-	typed, err := opts.selection(c.Args[1:])
+	typed, err := opts.checkedSelection(ctx, c, o.client)
 	if err := cmp.Or(err, r.CheckExists()); err != nil {
 		return err
 	}

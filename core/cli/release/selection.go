@@ -1,11 +1,15 @@
 package release
 
 import (
+	"context"
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -22,6 +26,15 @@ func (o *selectOptions) flags() command.Flags {
 		command.Bool(&o.all, "all", "select all machines"),
 		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
 	}
+}
+
+// checkedSelection is selection, and in strict mode also rejects a label key that no machine has.
+func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, client *batchcmd.Client) (*history.Selection, error) {
+	s, err := o.selection(c.Args[1:])
+	if s == nil || err != nil {
+		return s, err
+	}
+	return s, fanout.RequireKnownKeys(ctx, c, client.Client, wire.MachineFilter{Selector: s.Selector})
 }
 
 // selection returns nil if neither the flags nor the MACHINE arguments select anything.

@@ -27,13 +27,14 @@ type execOptions struct {
 	place     reach.WorkDir
 	variables reach.Variables
 	group     bool
+	quiet     bool
 	timeout   time.Duration
 	rejoin    string
 	script    string
 	scriptSet bool
 }
 
-var execSpec = fanout.Spec{Does: "run the command", Linked: true, Ends: true, FailureExit: fault.ExecFailure}
+var execSpec = fanout.Spec{Does: "run the command", Acts: true, Linked: true, Ends: true, FailureExit: fault.ExecFailure}
 
 func execCommand(via reach.Reach) *command.Command {
 	var opts execOptions
@@ -82,6 +83,7 @@ several machines, one document has the result and the output of each, as for fle
 			opts.variables.Flags(),
 			command.Flags{
 				fanout.GroupFlag(&opts.group),
+				command.Bool(&opts.quiet, "quiet", "print no summary unless a machine fails, as for cron").Alias("q"),
 				command.Duration(&opts.timeout, "timeout", 0, "end the command after `D`; 0 means no limit"),
 			},
 			command.Flags{
@@ -133,6 +135,7 @@ func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOpt
 		return err
 	}
 	selection.Group = opts.group
+	selection.Quiet = opts.quiet
 	request, err := execRequest(c.Call, opts)
 	if err != nil {
 		return err

@@ -29,7 +29,7 @@ func RefTo(id, name string) MachineRef { return MachineRef{id, name} }
 const (
 	StatusDryRun   = "dry_run"   // skipped because of --dry-run
 	StatusNotBegun = "not_begun" // skipped because of --max-failed or an interrupt; neither OK nor failed
-	StatusWaiting  = "waiting"   // the order has not ended; neither OK nor failed
+	StatusWaiting  = "waiting"   // the order has not ended; neither OK nor failed, except after --detach in strict mode
 )
 
 // Result is the result of a command on one of several machines. With --jsonl, each
@@ -96,7 +96,7 @@ const (
 
 // Output is one --jsonl record of a remote command's output. It holds a line, including its line break, or
 // part of a long line. Concatenating the records reproduces the stream exactly. Valid UTF-8 goes in Data, and
-// anything else in DataB64.
+// anything else in DataB64. In strict mode, Data then has the same text with U+FFFD for the invalid bytes.
 type Output struct {
 	Machine string `json:"machine"`
 	Name    string `json:"name"`

@@ -55,11 +55,8 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, er
 	if err != nil {
 		return err
 	}
-	if len(machines) == 0 && r.sel.IgnoreMissing {
-		return r.sel.Each(ctx, r.call, nil, r.wouldDo, nil) // prints an empty list
-	}
 	if len(machines) == 0 && !(r.sel.Spec.AllByDefault && r.sel.All()) {
-		return fanout.ErrNoMatch()
+		return r.sel.ReportNone(ctx, r.call)
 	}
 	if r.rows, err = r.client.Client.Resolve(ctx, lookup.IDs(machines)); err != nil {
 		return err
@@ -87,7 +84,7 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, er
 			return err
 		}
 	}
-	if len(machines) == 0 {
+	if len(machines) == 0 && !r.call.AlwaysLists() {
 		return nil
 	}
 	return r.carryOut(ctx, machines)

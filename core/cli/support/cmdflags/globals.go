@@ -42,6 +42,7 @@ func (g *Globals) flags() command.Flags {
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: that of fleet team use)").Env("FLEET_TEAM"),
 		command.String(&g.TeamPin, "team-pin", "", "confirm a team by the `sha256:HEX` of a recent list, as printed by fleet team status").Env("FLEET_TEAM_PIN"),
 		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of an administrator's key instead").Env("FLEET_TEAM_ADMIN"),
+		command.StrictFlag(StrictVariable, "apply the rules for scripts; see fleet help strict"),
 		command.NoInputFlag().Env("FLEET_NO_INPUT"),
 		command.Bool(&g.NoMux, "no-mux", "share no SSH connection with other commands").Env("FLEET_NO_MUX"),
 		command.Choice(&g.Updates, "updates", UpdatesOnConnect, "`WHEN` to update machines automatically: on-connect, notice or never",
@@ -49,6 +50,9 @@ func (g *Globals) flags() command.Flags {
 		command.Bool(&g.Verbose, "verbose", "print more details on standard error").Alias("v").Env("FLEET_VERBOSE"),
 	}
 }
+
+// StrictVariable turns on strict mode.
+const StrictVariable = "FLEET_STRICT"
 
 // PlaneFlag is the name of --plane.
 const PlaneFlag = "plane"

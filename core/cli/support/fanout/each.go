@@ -51,7 +51,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 	if err := pace.check(false); err != nil {
 		return err
 	}
-	sel := &Selection{Pace: pace, Spec: s, many: true}
+	sel := &Selection{Pace: pace, Spec: s, many: true, strict: c.Strict}
 	call := *c
 	call.JSONLines = c.JSONLines || !c.JSON && !command.IsTerminal(c.Stdout)
 	return sel.Each(ctx, factory.CallOf(&call), machines, do, nil)
@@ -82,7 +82,7 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	flush := func() error { return nil }
 	streams := s.Spec.Streams && c.JSONLines
 	if streams {
-		out, errOut := &lines{render: outputs(m, wire.StreamStdout), out: c.Stdout.Raw()}, &lines{render: outputs(m, wire.StreamStderr), out: c.Stdout.Raw()}
+		out, errOut := &lines{render: outputs(m, wire.StreamStdout, c.Strict), out: c.Stdout.Raw()}, &lines{render: outputs(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
 		o.Out, o.Err = out, errOut
 		flush = func() error { return errors.Join(out.Flush(), errOut.Flush()) }
 	}
@@ -121,8 +121,8 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 
 // resultOf returns the result of the work on one machine.
 func (s *Selection) resultOf(what Outcome, err error) Result {
-	if f := fault.Of(err); f != nil && s.Spec.FailureExit != 0 && f.Exit != fault.Usage && f.Exit != fault.Interrupted {
-		f.Exit = s.Spec.FailureExit
+	if f := fault.Of(err); f != nil && s.Spec.FailureExit != 0 {
+		f.Exit = command.ReplaceExit(f.Exit, s.Spec.FailureExit, s.strict)
 		err = f
 	}
 	if s.DryRun && err == nil && what.Exit == 0 {
@@ -169,7 +169,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		return err
 	case ctx.Err() != nil && sum.OK < len(machines):
 		return ctx.Err()
-	case sum.Failed > 0 && s.Spec.Waits && !slices.ContainsFunc(report.Results(), isBroken):
+	case sum.Failed > 0 && !slices.ContainsFunc(report.Results(), s.isBroken):
 		return &command.Exit{Status: fault.NotYet}
 	case sum.Failed > 0:
 		return &command.Exit{Status: fault.Partial}
@@ -177,14 +177,25 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	return nil
 }
 
-// isBroken reports whether more is wrong with a machine than that it has not answered in time.
-func isBroken(r wire.Result) bool {
-	late := r.Error != nil && r.Error.Code == "not_yet" && r.Status != wire.StatusDeferred
-	return !r.OK && !late && r.Status != wire.StatusNotBegun
+// isBroken reports whether a result makes the exit code fault.Partial. A time limit does not in strict mode, or if the
+// command waits for machines.
+func (s *Selection) isBroken(r wire.Result) bool {
+	switch {
+	case r.OK, r.Status == wire.StatusNotBegun:
+		return false
+	case r.Error == nil, r.Status == wire.StatusDeferred:
+		return true
+	case s.strict:
+		return r.Error.Exit != fault.NotYet
+	}
+	return !s.Spec.Waits || r.Error.Code != "not_yet"
 }
 
 // printSummary names the machines that are left to do. The counts come last, where scripts expect them.
 func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
+	if s.Quiet && machines > 0 && len(left.Failed)+len(left.NotBegun) == 0 {
+		return
+	}
 	left.PrintFailed(c)
 	s.adviseRepeat(c, left)
 	text := left.Counts

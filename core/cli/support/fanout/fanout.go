@@ -16,6 +16,10 @@
 // If the argument names a single machine, there is no list of results: the command prints the
 // document of that machine and returns its error.
 //
+// Strict mode is implemented here, so that no command needs a branch for it. A selection must have known keys, and must
+// not be empty if the command acts or waits. JSON is always a list of results, with output as strings. If only time
+// limits have failed, the exit code is fault.NotYet.
+//
 // The package uses planes and links. It does not know how to connect to a machine, or what a
 // command does there.
 package fanout
@@ -44,6 +48,9 @@ type Spec struct {
 	Does string
 	// ReadsOnly means that the command changes nothing.
 	ReadsOnly bool
+	// Acts means that the command does something each time that it runs, unlike one that lists or converges on a state.
+	// In strict mode, it then fails if no machine is selected. Waits implies it.
+	Acts bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
 	// Trailing, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.Rest.

@@ -27,6 +27,9 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
 		return nil, err
 	}
+	if s.strict && !hasEachKey(labels, s.filter.Selector) {
+		return nil, outage // only the plane can tell whether the key is mistyped
+	}
 	known := map[string]lookup.Machine{}
 	for _, e := range entries { // a machine without a link fails, as it does with the plane
 		known[e.ID] = lookup.Machine{ID: e.ID, Name: e.Name}
@@ -60,4 +63,15 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 		c.Notef("left out, because they have no signed labels: %s", Counted(unlabeled))
 	}
 	return machines, nil
+}
+
+// hasEachKey reports whether each key of a selector is among the labels of some machine.
+func hasEachKey(labels map[string]map[string]string, selector string) bool {
+	known := map[string]bool{}
+	for _, own := range labels {
+		for key := range own {
+			known[key] = true
+		}
+	}
+	return !slices.ContainsFunc(labelTerms(selector), func(term wire.SelectorTerm) bool { return !known[term.Key] })
 }

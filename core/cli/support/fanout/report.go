@@ -187,8 +187,8 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 		one.Out = &row.output[0]
 		one.Err = &row.output[1]
 	case c.JSONLines && r.layout.Streams:
-		one.Out = buffer(&lines{render: outputs(row.machine, wire.StreamStdout), out: r.stdout()})
-		one.Err = buffer(&lines{render: outputs(row.machine, wire.StreamStderr), out: r.stdout()})
+		one.Out = buffer(&lines{render: outputs(row.machine, wire.StreamStdout, c.Strict), out: r.stdout()})
+		one.Err = buffer(&lines{render: outputs(row.machine, wire.StreamStderr, c.Strict), out: r.stdout()})
 	case c.WantsJSON(): // each document names its machine, so the lines need no prefix
 		one.Out = buffer(&lines{render: asItIs, out: r.stdout()})
 		one.Err = buffer(&lines{render: prefixed(label), out: r.stderr()})

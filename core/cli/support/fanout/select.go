@@ -25,6 +25,8 @@ type Selection struct {
 	Spec Spec
 	Pace
 	Group bool // print each different output once
+	// Quiet omits the summary of a success, and the notes about --reachable.
+	Quiet bool
 	// Confirmed is true if a destructive command has --yes.
 	Confirmed bool
 	// IgnoreMissing is true if names and patterns without a machine are not errors.
@@ -36,12 +38,13 @@ type Selection struct {
 	all       bool
 	reachable bool
 	many      bool
+	strict    bool
 	// argsFor returns the command's arguments for a set of machines. It is nil if the command line names no machines.
 	argsFor func(set string) []string
 }
 
 // Many reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
-// only one machine.
+// only one machine. So does JSON in strict mode.
 func (s *Selection) Many() bool { return s.many }
 
 // All reports whether the command line selects every machine.
@@ -117,7 +120,10 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	if sel.words, err = ParseWords(args); err != nil {
 		return nil, err
 	}
-	sel.many = sel.bySelector() || len(args) > 1 || slices.ContainsFunc(args, IsSet) || len(sel.except) > 0 || o.reachable || o.ignoreMissing
+	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsSet)
+	canDrop := len(sel.except) > 0 || o.reachable || o.ignoreMissing
+	sel.many = sel.bySelector() || namesSeveral || canDrop || c.AlwaysLists()
+	sel.strict = c.Strict
 	sel.IgnoreMissing = o.ignoreMissing
 	sel.Confirmed = o.yes
 	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
@@ -157,7 +163,7 @@ func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string
 }
 
 // Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
-// argument names no machine. A selector that matches no machine is not an error.
+// argument names no machine. An empty selection is an error only in strict mode, and only if the command acts or waits.
 func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([]lookup.Machine, error) {
 	if err := s.words.ReadInput(c.Call); err != nil {
 		return nil, err
@@ -203,6 +209,10 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 		return nil, err
 	}
 	out = s.withoutUnlinked(c.Call, out)
+	needsOne := s.Spec.Acts || s.Spec.Waits
+	if len(out) == 0 && s.strict && needsOne {
+		return nil, ErrNoMatch()
+	}
 	s.resolve(len(out))
 	return out, nil
 }
@@ -246,7 +256,13 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 	if err != nil {
 		return nil, err
 	}
-	NoteSelector(ctx, c.Call, client, s.filter, len(list))
+	checked := *c.Call
+	if s.IgnoreMissing && len(list) == 0 {
+		checked.Strict = false // an earlier run may have removed the last machine with a label
+	}
+	if err := CheckSelector(ctx, &checked, client, s.filter, len(list)); err != nil {
+		return nil, err
+	}
 	if !s.Spec.ReadsOnly && len(list) > 0 {
 		NoteFacts(c.Call, s.filter)
 	}
@@ -306,10 +322,11 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 		}
 		return m.Link == nil
 	})
-	if len(left) > 0 {
-		c.Notef("left out, because there is no link: %s", Counted(left))
+	if len(left) == 0 || s.Quiet {
+		return machines
 	}
-	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); len(left) > 0 && instead != "" && len(instead) < maxRepeat {
+	c.Notef("left out, because there is no link: %s", Counted(left))
+	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); instead != "" && len(instead) < maxRepeat {
 		c.Notef("without SSH: %s", instead)
 	}
 	return machines
@@ -318,6 +335,15 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 // ErrNoMatch returns the error of a command that needs at least one machine.
 func ErrNoMatch() error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
+}
+
+// ReportNone ends a command that can leave orders, and has selected no machine. It prints an empty list if that is a
+// success: in strict mode, and after an earlier run has removed the machines.
+func (s *Selection) ReportNone(ctx context.Context, c *factory.Call) error {
+	if !s.strict && !s.Spec.Destructive {
+		return ErrNoMatch()
+	}
+	return s.each(ctx, c, nil, nil, nil)
 }
 
 // places returns the machines that a filter selects, and by ID why some of them must be left out.

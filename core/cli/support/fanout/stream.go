@@ -118,14 +118,13 @@ func prefixed(label string) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte { return appendConfined(append(dst, prefix...), line, prefix) }
 }
 
-// outputs returns a renderer that wraps each line in a wire.Output document.
-func outputs(m lookup.Machine, stream string) func(dst, line []byte) []byte {
+// outputs returns a renderer that wraps each line in a wire.Output document. In strict mode, each has the field "data".
+func outputs(m lookup.Machine, stream string, strict bool) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
 		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.RefTo(m.ID, m.Name)}
-		if utf8.Valid(line) {
-			o.Data = string(line)
-		} else {
-			o.DataB64 = line
+		o.Data, o.DataB64 = asText(string(line))
+		if o.DataB64 != nil && !strict {
+			o.Data = ""
 		}
 		return appendJSON(dst, o)
 	}

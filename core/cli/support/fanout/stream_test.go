@@ -66,7 +66,7 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 // A long line is split between two characters, never inside a character.
 func TestLongLineIsSplit(t *testing.T) {
 	var got bytes.Buffer
-	l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout), out: &got}
+	l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
 	text := strings.Repeat("äöü€𝄞", 30_000)
 	for i := 0; i < len(text); i += 1000 {
 		l.Write([]byte(text[i:min(i+1000, len(text))]))
@@ -98,7 +98,7 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 			return
 		}
 		var got, human bytes.Buffer
-		l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout), out: &got}
+		l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
 		h := &lines{render: prefixed("m"), out: &human}
 		for rest := data; len(rest) > 0; {
 			n := min(step, len(rest))

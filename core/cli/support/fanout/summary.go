@@ -49,7 +49,7 @@ func (r *Report) Conclude(end Ending) error {
 	case c.JSONLines:
 		err = c.Print(sum)
 	case c.JSON:
-		err = c.Print(wire.Results{Schema: wire.SchemaResults, Results: r.Results(), OK: sum.OK, Failed: sum.Failed,
+		err = r.printResults(c.Call, wire.Results{Schema: wire.SchemaResults, Results: r.Results(), OK: sum.OK, Failed: sum.Failed,
 			NotBegun: sum.NotBegun, Waiting: sum.Waiting, Batch: sum.Batch})
 	default:
 		err = end.Text(c.Call, r.Left())

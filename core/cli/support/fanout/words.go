@@ -25,9 +25,9 @@ func IsSet(word string) bool {
 	return word == fromInput || nameset.IsSet(word) && !strings.Contains(word, "=")
 }
 
-// NamesOne reports whether the arguments name one machine, and nothing else selects machines.
+// NamesOne reports whether the arguments name one machine, nothing else selects machines, and the result is not a list.
 func NamesOne(c *command.Call) bool {
-	return len(c.Args) == 1 && !IsSet(c.Args[0]) && c.FirstGiven(Selectors()) == ""
+	return len(c.Args) == 1 && !IsSet(c.Args[0]) && c.FirstGiven(Selectors()) == "" && !c.AlwaysLists()
 }
 
 // Words are MACHINE arguments, sorted by how they find machines.

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/stdin"
@@ -25,7 +26,7 @@ type Input struct {
 func (in *Input) Flags(usage string) command.Flags {
 	return command.Flags{
 		command.Bool(&in.Send, "i", usage),
-		command.Bool(&in.None, "n", "ignore standard input without a warning, as in a while read loop"),
+		command.Bool(&in.None, "n", "ignore standard input, as in a CI job or a while read loop"),
 	}
 }
 
@@ -44,11 +45,14 @@ const writerStart = 50 * time.Millisecond
 
 // WarnOfUnsent warns of input that the command will not get. For several machines, it also asks a person who has typed the
 // command. Call it before anything starts, and after fleet itself has read its input. Call atEnd() after the command, because
-// the writer of a pipe can be slow. client is nil outside the mux.
+// the writer of a pipe can be slow. client is nil outside the mux. In strict mode, such input is an error.
 func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf, many bool) (atEnd func(), err error) {
 	nothing := func() {}
 	if in.Send || in.None {
 		return nothing, nil
+	}
+	if c.Strict {
+		return nothing, refuseUnsent(c, client)
 	}
 	if client != nil {
 		warn := func() { io.WriteString(c.Stderr.Through(client.IfInput()).Messages(), unsentWarning+"\n") }
@@ -82,6 +86,24 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 	defer terminal.Close()
 	person := &command.Call{Stdin: terminal, Stderr: command.NewText(terminal)}
 	return nothing, person.Agree(ctx, !many || c.NoInput(), "Run it on these machines without your input? [y/N] ")
+}
+
+// writerEnd is how long strict mode waits for the writer of an empty pipe to close it.
+const writerEnd = time.Second
+
+// refuseUnsent fails if standard input has data, or is a pipe that may still get some.
+func refuseUnsent(c *command.Call, client Behalf) error {
+	hasInput := false
+	if client != nil { // after an error, the client runs the command itself, and then waits for the writer
+		hasInput = client.ClientStreams()&quick.StdinPending != 0
+	} else if file, isFile := c.Stdin.(*os.File); isFile {
+		hasInput = stdin.Look(int(file.Fd()), writerEnd) != stdin.None
+	}
+	if !hasInput {
+		return nil
+	}
+	return fault.Usagef("standard input is a pipe or a file, but the command would not get it").
+		WithHint("add -i to send the input, or -n to ignore it")
 }
 
 // terminalOfTypedCommand opens the terminal if this process is a foreground job of an interactive shell, and otherwise returns

@@ -99,6 +99,8 @@ func (s *watching) report(m *watched) {
 	}
 	switch {
 	case m.Err != nil:
+	case isOpen(m.Order) && s.detached && s.Report.Notes().AlwaysLists(): // the submission has succeeded
+		result.Status = wire.StatusWaiting
 	case isOpen(m.Order):
 		result.Status = wire.StatusWaiting
 		result.Exit = fault.NotYet
@@ -145,7 +147,10 @@ func (s *watching) exitStatus() int {
 	if s.single {
 		only := s.Report.Results()[0]
 		overSSH := len(s.members) == 0
-		if overSSH || only.Error == nil && only.Status == "" {
+		hasRun := only.Error == nil && only.Status == ""
+		// A script that has used a selector would read the command's 8 as "none failed, and some still wait".
+		misleads := only.Exit == fault.NotYet && (s.Report.Prefixed() || s.strict)
+		if overSSH || (hasRun && !misleads) {
 			return only.Exit
 		}
 	}

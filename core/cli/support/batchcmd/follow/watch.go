@@ -94,6 +94,7 @@ type watching struct {
 	members  []*watched
 	single   bool // the report has one machine
 	json     bool
+	strict   bool
 	began    time.Time
 	detached bool            // the orders were only submitted
 	said     map[string]bool // the notes that are printed only once
@@ -146,9 +147,12 @@ func (w *Watch) Detach(members []batch.Member) error {
 func (w *Watch) begin(members []batch.Member) *watching {
 	indexes := w.Report.Indexes()
 	notes := w.Report.Notes()
+	// In strict mode, the exit code must not depend on how many machines a selector matches.
+	asBatch := w.AsBatch || notes.AlwaysLists() || (notes.Strict && w.Report.Prefixed())
 	s := &watching{
 		Watch:      w,
-		single:     len(indexes) == 1 && !w.AsBatch,
+		single:     len(indexes) == 1 && !asBatch,
+		strict:     notes.Strict,
 		json:       notes.WantsJSON(),
 		said:       map[string]bool{},
 		finished:   make(chan task, pickUpsAtOnce+outputsAtOnce),

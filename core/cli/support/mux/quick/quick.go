@@ -264,6 +264,9 @@ func (a *attempt) examineStreams() (s Streams) {
 	if width(int(a.stderr.Fd())) > 0 {
 		s |= StderrTerminal
 	}
+	if stdin.Look(int(a.stdin.Fd()), 0) != stdin.None {
+		s |= StdinPending
+	}
 	return s
 }
 

@@ -98,6 +98,7 @@ type Streams uint8
 const (
 	StdinTerminal Streams = 1 << iota
 	StderrTerminal
+	StdinPending // standard input has data, or is an open pipe
 )
 
 // ClientStreams returns r.Streams.

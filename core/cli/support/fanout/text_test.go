@@ -1,0 +1,61 @@
+package fanout
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+func TestStrictOutputIsAlwaysAString(t *testing.T) {
+	const latin1, exact = "J\xfcrgen", `"SvxyZ2Vu"`
+	for name, tc := range map[string]struct {
+		call command.Call
+		want string
+	}{
+		"json":         {command.Call{JSON: true}, `"stdout":{"b64":` + exact + `},`},
+		"jsonl":        {command.Call{JSONLines: true}, `"stream":"stdout","data_b64":` + exact},
+		"strict json":  {command.Call{JSON: true, Strict: true}, "\"stdout\":\"J\uFFFDrgen\"," + `"stdout_b64":` + exact + `,"stderr":""}`},
+		"strict jsonl": {command.Call{JSONLines: true, Strict: true}, "\"data\":\"J\uFFFDrgen\"," + `"data_b64":` + exact},
+	} {
+		var out strings.Builder
+		tc.call.Stdout = command.NewText(&out)
+		tc.call.Stderr = command.NewText(&out)
+		tc.call.Getenv = func(string) string { return "" }
+		report := NewReport(factory.CallOf(&tc.call), []lookup.Machine{{ID: "m_a"}}, Layout{Streams: true})
+		one, flush := report.One(0)
+		one.Out.Write([]byte(latin1))
+		flush()
+		report.Add(0, Result{})
+		if err := report.Conclude(Ending{}); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(strings.Fields(out.String()), ""); !strings.Contains(got, tc.want) {
+			t.Errorf("%s: got %s, want %s", name, got, tc.want)
+		}
+	}
+}
+
+func TestTimeLimitIsBrokenOnlyByDefault(t *testing.T) {
+	timedOut := wire.Result{Error: &wire.CLIErrorDetail{Code: "timed_out", Exit: fault.NotYet}}
+	notYet := wire.Result{Error: &wire.CLIErrorDetail{Code: "not_yet", Exit: fault.NotYet}}
+	for name, tc := range map[string]struct {
+		selection Selection
+		result    wire.Result
+		want      bool
+	}{
+		"time limit":                 {Selection{}, timedOut, true},
+		"time limit of a wait":       {Selection{Spec: Spec{Waits: true}}, notYet, false},
+		"strict time limit":          {Selection{strict: true}, timedOut, false},
+		"strict, the command said 8": {Selection{strict: true}, wire.Result{Exit: 8}, true},
+		"strict, unreachable":        {Selection{strict: true}, wire.Result{Error: &wire.CLIErrorDetail{Exit: fault.Unreachable}}, true},
+	} {
+		if got := tc.selection.isBroken(tc.result); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package command
+
+import (
+	"flag"
+	"fmt"
+)
+
+const strictFlag = "strict"
+
+// StrictFlag returns the flag --strict, which sets Call.Strict. Unlike other flags, it reads its variable with
+// IO.Getenv, so one process can serve strict and ordinary callers.
+func StrictFlag(variable, usage string) Flag { return Bool(new(bool), strictFlag, usage).Env(variable) }
+
+// OnInStrict makes true the default of a Bool flag in strict mode.
+func (f Flag) OnInStrict() Flag {
+	f.onInStrict = true
+	return f
+}
+
+// AlwaysLists reports whether a command that accepts several machines must treat one machine as a list of one.
+func (c *Call) AlwaysLists() bool { return c.Strict && c.WantsJSON() }
+
+// applyStrict completes the parsed flags: it reads the variable of --strict, and turns on the flags that strict mode implies.
+func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source, getenv func(string) string) error {
+	strict := inv.flags.lookup(strictFlag)
+	if strict == nil {
+		return nil
+	}
+	value := set.Lookup(strictFlag).Value
+	if getenv != nil && sources[strictFlag] == FromDefault {
+		if text := getenv(strict.variable); text != "" {
+			sources[strictFlag] = FromVariable
+			if value.Set(text) != nil {
+				return fmt.Errorf("%s must be 1 or 0, not %q", strict.variable, text)
+			}
+		}
+	}
+	inv.strict = value.String() == "true"
+	for _, f := range inv.flags {
+		if inv.strict && f.onInStrict && sources[f.name] == FromDefault {
+			set.Lookup(f.name).Value.Set("true") // a Bool flag accepts this value
+		}
+	}
+	return nil
+}
