@@ -102,6 +102,9 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 		w.t.Errorf("these days are still pending: %v, %v", pending, err)
 	}
 
+	w.sh(h, "root", "echo today >/srv/data/today.csv; chmod a+r /srv/data/today.csv")
+	pull.runsCIRecipes()
+
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/etc/passwd")
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/srv/data/1.csv", "--", "id")
 	pull.fails(1, "agent's directory", "run", "moor", "--id", "out", "--fetch", "/srv/data/out", "--fetch", "/home/dana/.local/share/fleet-agent")
@@ -110,9 +113,7 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 
 // collects runs the guide's script once for each of the days.
 func (c *computer) collects(days string) {
-	system := *c.world
-	system.bin = "/bin"
-	c.t.Log(system.run("sh", "-c", "cd "+c.dir+"; for day in "+days+"; do sh collect.sh $day; done"))
+	c.t.Log(c.runScript(openPipe + "for day in " + days + "; do sh collect.sh $day || true; done"))
 }
 
 func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37

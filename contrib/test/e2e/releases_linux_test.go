@@ -118,7 +118,7 @@ func (s *shops) types(on *world, heading string, exit int) string {
 	const tolerant = `fleet() { command fleet "$@" || { code=$?; [ $code = 8 ] || return $code; }; }` + "\n"
 	system := *on
 	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+s.dir+"\n"+tolerant+typed)
+	r := system.run("sh", "-euc", "cd "+s.dir+"\n"+openPipe+tolerant+typed)
 	if r.exit != exit {
 		s.t.Fatalf("%s: want exit %d: %s", heading, exit, r)
 	}

@@ -106,7 +106,9 @@ func TestDevicesGuideWorks(t *testing.T) {
 	r.types("devices", "Deploy a release", "3 ok")
 	r.types("devices", "Give CI a key")
 	r.typesOn(r.laptop, "dana", "echo Welcome back >build/index.html")
-	r.types("devices", "Deploy from CI", "3 ok")
+	if said := r.typesOn(r.laptop, "dana", openPipe+r.script("devices", "Deploy from CI")); !strings.Contains(said, "3 ok") {
+		t.Error("the job did not deploy to three kiosks")
+	}
 	for _, h := range kiosks {
 		r.sh(h, "root", "grep 'Welcome back' /srv/till/index.html")
 	}

@@ -181,12 +181,13 @@ fleet update --all --or-order --downgrade-plugin probe-acme`)
 // scriptCanRunAgain installs unattended, repeats that with an older fleet, and uninstalls twice.
 func (c customer) scriptCanRunAgain() {
 	typed := c.sectionCommands(readMatching(c.t, "../../../docs/guides/machines.md"), "Install unattended")
-	once, script, _ := strings.Cut(typed, "fleet login")
+	once, script, _ := strings.Cut(typed, "export FLEET_STRICT=1\nfleet login")
 	c.types("dana", once+`fleet token add job --scope read --expires 90d --out job.token
 exits 9 fleet install finn@box.example.net --token-file job.token; grep 'fleet help install' said`)
 	c.types("root", "cd /home/dana; install -o script -m 600 installer.* signers.pub /home/script/")
 	c.types("script", "echo finn@box.example.net name=web fingerprint="+c.fingerprint(c.site)+` >hosts.txt
 fleet artifact trust /opt/artifact-key.pub
+export FLEET_STRICT=1
 fleet login --ca-pin $(cat /opt/pin)`+script)
 	c.types("root", "dpkg -i dist/fleet_*.deb")
 	c.types("script", `exits 0 fleet install --hosts hosts.txt --dry-run; grep -F 900.0.0 said
