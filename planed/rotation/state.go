@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -432,10 +433,16 @@ func (s *State) Leave(by string, names []string, now time.Time) ([]audit.Event, 
 	return ev, nil
 }
 
-// Left reports whether this machine or path was excluded with Leave.
-func (s *State) Left(who string) bool { return slices.Contains(s.Excluded(), who) }
+// Left reports whether this machine or path was excluded with Leave. The replacement of a revived gate token waits
+// for no path, because the unknown callers there are thieves, or machines that the restore has lost.
+func (s *State) Left(who string) bool {
+	if s.Kind == wire.MaterialGate && strings.HasPrefix(who, "/") && s.Revived() {
+		return true
+	}
+	return slices.Contains(s.Excluded(), who)
+}
 
-// Excluded returns the machines and paths for which Left is true.
+// Excluded returns the machines and paths that were named with Leave.
 func (s *State) Excluded() []string {
 	if !s.Running() {
 		return nil

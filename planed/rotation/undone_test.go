@@ -1,0 +1,55 @@
+package rotation
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestReplayFindsRevivedValues(t *testing.T) { // R26
+	value := func(name string) secret.Digest { return secret.Of(name).Digest() }
+	// The backup has version 1, with the value a. Each entry is an action, a version and an optional value.
+	for name, test := range map[string]struct {
+		kind    string
+		log     []string
+		files   Holding
+		revived bool
+	}{
+		"old gate file":            {"gate", []string{"start 2", "done 2"}, Holding{1, value("a")}, true},
+		"latest gate file":         {"gate", []string{"start 2", "done 2"}, Holding{2, value("b")}, false},
+		"gate file in between":     {"gate", []string{"done 2", "adopt 3"}, Holding{2, value("b")}, true},
+		"drill":                    {"gate", []string{"start 2", "drilled 1"}, Holding{1, value("a")}, false},
+		"unfinished rotation":      {"gate", []string{"start 2"}, Holding{1, value("a")}, false},
+		"old URL":                  {"url", []string{"done 2 b"}, Holding{1, value("a")}, true},
+		"latest URL":               {"url", []string{"done 2 b", "done 3 c"}, Holding{2, value("c")}, false},
+		"URL that moved back":      {"url", []string{"done 2 b", "done 3 a"}, Holding{1, value("a")}, false},
+		"log of an earlier planed": {"trust", []string{"done 2"}, Holding{1, value("a")}, true},
+	} {
+		s := State{Kind: test.kind, Version: 1, Digest: value("a"), High: 1}
+		for _, line := range test.log {
+			words := strings.Fields(line)
+			detail := map[string]string{"version": words[1]}
+			if words[0] == "start" {
+				detail = map[string]string{"to": words[1]}
+			}
+			if len(words) == 3 {
+				detail["digest"] = value(words[2]).Hex()
+			}
+			s.Replay(wire.AuditEntry{Action: "rotation." + words[0], Detail: detail})
+		}
+		if _, err := s.Adopt(test.files, nil, time.Now()); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		s.settleUndone()
+		redoes := test.revived && test.kind == wire.MaterialGate
+		if s.Revived() != test.revived || s.needsRedo() != redoes || s.Left(wire.PathCheck) != redoes {
+			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.Revived(), s.needsRedo())
+		}
+		if s.High < 2 {
+			t.Errorf("%s: version 2 can be used again", name)
+		}
+	}
+}
