@@ -80,19 +80,27 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	return r.events(now, by.Actor, "machine.request", detail), nil
 }
 
-// Revival describes the credential rotations of one machine that a restore undid.
+// Revival describes what happened to a machine's credential after the backup that is being restored.
 type Revival struct {
-	Kind   machinecred.Kind // the kind that was last requested, or NoKind
-	Cloned bool             // the rotations locked out a copy, whose credential is valid again
+	Rotated bool             // a rotation was requested or completed
+	Kind    machinecred.Kind // the kind that was last requested, or NoKind
+	Cloned  bool             // the machine was a suspected clone, so a copy has a valid credential
 }
 
-// Revive marks the credential as valid again although it was retired, and requests a rotation. The request is always
-// a new one, because a retired secret may have answered a pending one. A suspected clone gets none: a user must
-// decide which host keeps the identity.
+// Revive restores the suspicion of a clone, marks a retired credential as valid again, and requests a rotation. The
+// request is always a new one, because a retired secret may have answered a pending one. A suspected clone gets none:
+// a user must decide which host keeps the identity.
 func (r *Row) Revive(by By, v Revival, now time.Time) ([]audit.Event, error) {
-	r.RevivedAt, r.Asked.Rotate = now.UTC(), time.Time{}
-	r.CloneSuspected = r.CloneSuspected || v.Cloned
-	events := r.events(now, by.Actor, "credential.revive", nil)
+	var events []audit.Event
+	r.Asked.Rotate = time.Time{}
+	if v.Cloned {
+		r.CloneSuspected = true
+		events = r.events(now, by.Actor, "machine.clone_suspected", nil)
+	}
+	if v.Rotated {
+		r.RevivedAt = now.UTC()
+		events = append(events, r.event(now, by.Actor, "credential.revive", nil))
+	}
 	if r.CloneSuspected {
 		r.Credential.Wish(cmp.Or(v.Kind, r.Credential.Keys.Toward))
 		return events, nil

@@ -89,12 +89,13 @@ func (p *replay) revive(ctx context.Context, now time.Time) error {
 
 func (p *replay) reviveMachine(ctx context.Context, id string, now time.Time) error {
 	f := p.machines[id]
-	if !f.rotated {
+	if !f.rotated && !f.suspected {
 		return nil
 	}
 	kind, _ := machine.ParseKind(f.kind) // an unknown kind keeps the backup's
-	r, err := p.st.Edit(ctx, id, store.Change{By: machine.By{Actor: actor, Owner: true}, At: now, Revive: &machine.Revival{Kind: kind, Cloned: f.suspected}})
-	if err != nil {
+	revival := machine.Revival{Rotated: f.rotated, Kind: kind, Cloned: f.suspected}
+	r, err := p.st.Edit(ctx, id, store.Change{By: machine.By{Actor: actor, Owner: true}, At: now, Revive: &revival})
+	if err != nil || !f.rotated {
 		return p.unknown(err)
 	}
 	undone := Undone{Kind: KindCredential, Machine: id, Name: r.Name, Requested: !r.Asked.Rotate.IsZero()}
