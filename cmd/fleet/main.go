@@ -5,7 +5,7 @@ package main
 import (
 	"os"
 
-	"fleet.example/fleet/core/cli/support/mux/quick"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/system/maxprocs"
 )
 

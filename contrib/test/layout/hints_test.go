@@ -95,7 +95,7 @@ func TestCommandsPrintTimesInOneForm(t *testing.T) {
 	eachSourceNode(t, func(path string, n ast.Node) {
 		name, is := n.(*ast.SelectorExpr)
 		printsForPeople := strings.HasPrefix(path, "core/cli/") || strings.HasPrefix(path, "core/ssh/") || strings.HasPrefix(path, "core/workstation/teamdir/")
-		writesLog := path == "core/cli/support/mux/server/call.go" // the time of a panic
+		writesLog := path == "core/mux/server/call.go" // the time of a panic
 		if is && printsForPeople && !writesLog && slices.Contains([]string{"RFC3339", "RFC1123", "TimeOnly"}, name.Sel.Name) {
 			t.Errorf("%s: use printable.Time, not time.%s", path, name.Sel.Name)
 		}

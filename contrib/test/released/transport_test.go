@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 

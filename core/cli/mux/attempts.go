@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )

@@ -5,8 +5,8 @@ import (
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

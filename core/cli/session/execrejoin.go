@@ -7,9 +7,9 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )

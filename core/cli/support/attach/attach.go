@@ -16,11 +16,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/cli/support/fanout"
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/interrupt"

@@ -6,8 +6,8 @@ import (
 	"os"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/system/stdin"
 )
 

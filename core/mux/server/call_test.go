@@ -15,10 +15,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/cli/support/mux"
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/mux/quick"
 )
 
 // caller stands for the program fleet. The test decides which frames it sends, and when.

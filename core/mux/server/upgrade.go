@@ -1,8 +1,8 @@
 package server
 
 import (
-	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/mux"
 )
 
 // supersedes reports whether a client's build is newer than the running one. The versions decide, because packages and

@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/mux"
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )

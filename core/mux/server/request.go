@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/mux"
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"

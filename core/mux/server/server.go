@@ -48,8 +48,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/mux"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"

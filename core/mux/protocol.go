@@ -21,8 +21,8 @@ import (
 	"fmt"
 	"io"
 
-	"fleet.example/fleet/core/cli/support/mux/quick"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )

@@ -3,7 +3,7 @@ package server
 import (
 	"testing"
 
-	"fleet.example/fleet/core/cli/support/mux"
+	"fleet.example/fleet/core/mux"
 )
 
 func TestMuxGivesWayToNewerVersion(t *testing.T) {
