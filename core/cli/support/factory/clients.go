@@ -5,10 +5,10 @@ import (
 	"strings"
 	"sync"
 
-	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )

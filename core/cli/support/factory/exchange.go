@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )

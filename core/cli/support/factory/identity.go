@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/workstation/localstate"
 )

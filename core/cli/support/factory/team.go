@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"

@@ -8,10 +8,10 @@ import (
 	"os"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/localstate"

@@ -3,8 +3,8 @@ package installenv
 import (
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/cli/support/keyring"
 	"fleet.example/fleet/core/install/addplugins"
+	"fleet.example/fleet/core/keyring"
 )
 
 // Artifacts returns the source of the artifacts for all machines of the command.
