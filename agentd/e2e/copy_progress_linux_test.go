@@ -14,8 +14,8 @@ import (
 
 	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 

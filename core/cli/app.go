@@ -23,13 +23,13 @@ import (
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/meet"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/cli/trust"
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/meet"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 

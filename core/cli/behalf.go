@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // inMux lists the commands that the mux may run. Do not extend it: a command in the mux shares a process with all

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/attach"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/attach"
+	"fleet.example/fleet/core/remote/fanout"
 )
 
 type configOptions struct {

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )

@@ -43,7 +43,7 @@ func documentsInSource(t *testing.T) map[string][]types.Type {
 				}
 			}
 		case *ast.TypeSpec:
-			if strings.HasPrefix(p.PkgPath+"/", module+"core/cli/") || p.Name == "cli" {
+			if strings.HasPrefix(p.PkgPath+"/", module+"core/cli/") || strings.HasPrefix(p.PkgPath, module+"core/remote/") || p.Name == "cli" {
 				structs = append(structs, p.TypesInfo.Defs[n.Name].Type())
 			}
 		}

@@ -50,7 +50,7 @@ var (
 	personChooses = regexp.MustCompile(`(team add|--key|--invite|person add|token add|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
 		`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
 	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
-	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/cli/support/fanout/fanout.go",
+	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/remote/fanout/fanout.go",
 		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go"}
 )
 
@@ -94,7 +94,7 @@ func TestSSHHintsNameNoFlagThatCommandsLack(t *testing.T) {
 func TestCommandsPrintTimesInOneForm(t *testing.T) {
 	eachSourceNode(t, func(path string, n ast.Node) {
 		name, is := n.(*ast.SelectorExpr)
-		printsForPeople := strings.HasPrefix(path, "core/cli/") || strings.HasPrefix(path, "core/ssh/") || strings.HasPrefix(path, "core/workstation/teamdir/")
+		printsForPeople := below(path, "core/cli", "core/keyring", "core/mux", "core/remote", "core/ssh", "core/workstation/teamdir")
 		writesLog := path == "core/mux/server/call.go" // the time of a panic
 		if is && printsForPeople && !writesLog && slices.Contains([]string{"RFC3339", "RFC1123", "TimeOnly"}, name.Sel.Name) {
 			t.Errorf("%s: use printable.Time, not time.%s", path, name.Sel.Name)

@@ -4,9 +4,9 @@ package agent
 
 import (
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/meet"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/meet"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // Commands returns the commands of this package.

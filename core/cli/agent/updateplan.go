@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
 )

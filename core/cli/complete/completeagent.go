@@ -9,10 +9,10 @@ import (
 
 	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // This file provides shell completion for values that only a machine knows. It uses only SSH connections that

@@ -2,8 +2,8 @@
 package file
 
 import (
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // Commands returns the commands of this package.

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
 )

@@ -8,9 +8,9 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/lookup"
 )

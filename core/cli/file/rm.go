@@ -5,10 +5,10 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 type rmOptions struct {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/compat"
@@ -22,6 +21,7 @@ import (
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/nameset"

@@ -7,9 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
@@ -17,6 +15,8 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/phrase"
 )

@@ -10,7 +10,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/planeops"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	teamcli "fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/command"
@@ -18,6 +17,7 @@ import (
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"

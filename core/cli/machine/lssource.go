@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/lookup"
 )

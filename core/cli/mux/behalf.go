@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/mux/server"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/clipath"
 )

@@ -3,8 +3,8 @@
 package order
 
 import (
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // Commands returns the commands of this package.

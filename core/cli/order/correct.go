@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/nameset"
 )
 

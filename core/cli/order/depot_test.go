@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 

@@ -10,7 +10,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/client/planeclient"
@@ -19,6 +18,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"

@@ -1,8 +1,8 @@
 package order
 
 import (
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 func orderCommand(via reach.Reach) *command.Command {

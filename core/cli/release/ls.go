@@ -8,12 +8,12 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/release/history"

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/release"
 )
 

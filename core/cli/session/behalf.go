@@ -1,10 +1,10 @@
 package session
 
 import (
-	"fleet.example/fleet/core/cli/support/fanout"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // fitsMux reports whether the mux may run the call. The mux has neither the person's terminal nor their file

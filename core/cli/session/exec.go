@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/attach"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/attach"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 type execOptions struct {

@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/sessionid"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/system/promptlock"
 )
 

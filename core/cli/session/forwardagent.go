@@ -12,10 +12,10 @@ import (
 	"net/http/httputil"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/socket/loopback"
 	"fleet.example/fleet/core/text/textfile"

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/system/backoff"
 )
 

@@ -7,13 +7,13 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/attach"
-	"fleet.example/fleet/core/cli/support/fanout"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/remote/attach"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // remoteCommand is one command on one machine, for fleet exec and fleet rsh. The agent runs it as a session.

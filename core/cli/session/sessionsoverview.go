@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/ansi"
 	"fleet.example/fleet/core/text/printable"
 )

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/planeops"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // runSessionsSince prints the activity records of the selected machines.

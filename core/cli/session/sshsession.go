@@ -4,8 +4,8 @@ import (
 	"context"
 	"maps"
 
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // sessionEnv merges the variables from the SSH configuration and the command line into a new map. The command

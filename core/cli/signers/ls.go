@@ -13,7 +13,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
@@ -22,6 +21,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"

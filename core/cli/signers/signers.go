@@ -3,9 +3,9 @@ package signers
 import (
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/fanout"
 )
 
 var signersSpec = fanout.Spec{Does: "read or change its signers", Linked: true, NeedsPlane: true}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 type showOptions struct {

@@ -3,11 +3,11 @@ package workspace
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/textfile"
 )
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
@@ -13,6 +12,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 

@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/keyring"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )

@@ -2,8 +2,8 @@ package batchcmd
 
 import (
 	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/batch"
 )
 

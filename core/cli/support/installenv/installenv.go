@@ -12,7 +12,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/install"
@@ -23,6 +22,7 @@ import (
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"

@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/lookup"
 )

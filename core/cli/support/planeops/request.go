@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
 )
 

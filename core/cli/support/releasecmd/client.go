@@ -5,9 +5,9 @@ import (
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // maxAttempts limits how often a command starts while colleagues keep changing the team.

@@ -6,8 +6,8 @@ import (
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/release"
 )
 

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 

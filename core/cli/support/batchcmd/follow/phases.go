@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/phrase"
 )
 

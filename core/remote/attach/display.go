@@ -6,11 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"fleet.example/fleet/core/cli/support/meet"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/remote/meet"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/ansi"
 )
 

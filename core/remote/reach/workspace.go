@@ -4,11 +4,11 @@ import (
 	"context"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 )
 
 // WorkspaceFlag is the value of -w in the commands that take paths on a machine.

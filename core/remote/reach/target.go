@@ -4,10 +4,10 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 

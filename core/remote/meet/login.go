@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"fleet.example/fleet/core/cli/support/factory"
-	"fleet.example/fleet/core/cli/support/fanout"
-	"fleet.example/fleet/core/cli/support/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
