@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// As in git, a program named fleet-NAME on PATH becomes the command "fleet NAME". fleet starts the program
-// only when the person runs that command. Help and completion never start it, because a script might ignore
-// arguments such as --help and make real changes.
+// As in git, a program named fleet-NAME on PATH becomes the command "fleet NAME". fleet starts the program only when the
+// user names it, as a command or after "fleet help". Listings and completion never start it, because a script might ignore
+// its arguments and make real changes.
 
 // externalCommands returns a command for each fleet-NAME program on the given search path. It skips relative
 // directories, so that a file in the working directory cannot become a command.
@@ -54,7 +54,6 @@ func externalName(name string) bool {
 
 func externalCommand(name, program string) *command.Command {
 	return &command.Command{Name: name, Group: "Programs on your PATH", Args: "…", Summary: "run " + program,
-		Help: "This program is not a part of fleet. Most programs describe themselves with --help.",
 		Run: factory.Run(func(_ context.Context, c *factory.Call) error {
 			env, err := externalEnviron(c)
 			if err == nil {

@@ -41,6 +41,13 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 			}
 			return inv, a.unknownTopic(inv, table, name)
 		}
+		if i == 0 && !inv.completing && find(a.external(), name) != nil { // the program describes itself
+			inv.help = false
+			inv.missing = true
+			inv.unknown = name
+			inv.raw = []string{"--help"} // without further words, which a script might act on
+			return inv, nil
+		}
 		if inv.leaf != nil && find(inv.leaf.Verbs, name) == c {
 			inv.flags = a.Flags
 		}
