@@ -103,7 +103,51 @@ func (n *network) listen(port string) net.Listener {
 		n.agents = map[[2]string]*http.Transport{}
 	}
 	n.listeners[port] = bufconn.Listen(16 << 10)
-	return n.listeners[port]
+	return steadyListener{n.listeners[port]}
+}
+
+type steadyListener struct{ net.Listener }
+
+func (l steadyListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &steadyConn{Conn: conn}, nil
+}
+
+// steadyConn ignores the timeout of a deadline that was already reset. bufconn can deliver one, and net/http, which
+// sets and resets a past deadline after each request, then closes the connection.
+type steadyConn struct {
+	net.Conn
+	mu       sync.Mutex
+	deadline time.Time
+}
+
+func (c *steadyConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deadline = t
+	return c.Conn.SetReadDeadline(t)
+}
+
+func (c *steadyConn) Read(p []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(p)
+		if timeout, ok := errors.AsType[net.Error](err); !ok || !timeout.Timeout() || !c.rearm() {
+			return n, err
+		}
+	}
+}
+
+// rearm reports whether the deadline has not passed, and then clears the connection's timeout.
+func (c *steadyConn) rearm() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.deadline.IsZero() && !time.Now().Before(c.deadline) {
+		return false
+	}
+	return c.Conn.SetReadDeadline(c.deadline) == nil
 }
 
 func (n *network) dial(ctx context.Context, _, address string) (net.Conn, error) {
