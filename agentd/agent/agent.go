@@ -406,10 +406,10 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
 	}
 	if st.Refused != "" {
-		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet signers add MACHINE or fleet install HOST --signers FILE; to see the progress of the rotation, run fleet rotate url --status or fleet rotate ca --status")
+		add("statement_refused", wire.SeverityWarn, st.Refused, "to change which keys this machine trusts, run fleet signers add MACHINE or fleet install HOST --signers FILE; to see the rotation's progress, run fleet rotate url --status or fleet rotate ca --status")
 	}
 	if st.State == wire.CredentialBehind {
-		add("credential_behind", wire.SeverityBlock, "the plane knows a newer generation of the credential than this machine has", "restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
+		add("credential_behind", wire.SeverityBlock, "this machine's credential is older than the generation recorded at the plane", "restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
 	}
 	if l := a.loop.Load(); l != nil {
 		if off := l.ClockProblem(); off != "" {
@@ -421,7 +421,7 @@ func (a *Agent) findings() []wire.Blocker {
 		}
 	}
 	if a.draining.Load() {
-		add("draining", wire.SeverityBlock, "a person drained this machine, so it starts no new sessions", "fleet undrain MACHINE")
+		add("draining", wire.SeverityBlock, "a user drained this machine, so it does not start new sessions", "fleet undrain MACHINE")
 	}
 	if f := a.sessions.Unusable(); f != nil {
 		out = append(out, *f)
@@ -457,13 +457,13 @@ func (a *Agent) findings() []wire.Blocker {
 		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), a.signersRemedy(nil))
 	}
 	if err := a.proxy.Load().err; err != nil {
-		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set MACHINE --proxy URL")
+		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "set the proxy again with fleet proxy set MACHINE --proxy URL")
 	}
 	if e := a.ordersErr.Load(); e != nil {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
 	if e := a.loopErr.Load(); e != nil {
-		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to use none, run fleet install HOST --listen off"+
+		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to disable the listener, run fleet install HOST --listen off"+
 			byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
 	return out

@@ -15,7 +15,7 @@ import (
 const byRepair = "; without SSH: fleet run MACHINE --repair -- "
 
 // errReplaced is the error that Run returns if the data directory now belongs to a new installation.
-var errReplaced = errors.New("the data directory was deleted, and a new installation has replaced it")
+var errReplaced = errors.New("the data directory was deleted and replaced by a new installation")
 
 // replaced reports whether the data directory was deleted and then recreated by a new installation. If so,
 // this process's lock no longer keeps a second agent out. The result is false if the directory was merely

@@ -49,7 +49,7 @@ func (a *Agent) diskForgets() bool { return a.forgetsBlocker() != nil }
 func (a *Agent) forgetsBlocker() *wire.Blocker {
 	why := *a.inMemory.Load()
 	if why == "" && a.forgot.Load() {
-		why = "the last boot has undone the changes to " + a.Dirs.Data
+		why = "the last reboot discarded the changes to " + a.Dirs.Data
 	}
 	if why == "" {
 		return nil

@@ -83,13 +83,13 @@ func (a *Agent) returnBlocker() *wire.Blocker {
 		}
 	}
 	b := &wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn,
-		Detail: "version " + left + " kept crashing, so the machine returned to version " + a.Version,
-		Remedy: "look for the cause in the service's log, then run fleet update MACHINE with a version that works"}
+		Detail: "version " + left + " kept crashing, so the machine rolled back to version " + a.Version,
+		Remedy: "check the service log for the cause, then run fleet update MACHINE with a working version"}
 	if r.Ended {
-		b.Detail = "version " + left + " did not keep running after its update, so the machine returned to version " + a.Version
+		b.Detail = "version " + left + " did not keep running after the update, so the machine rolled back to version " + a.Version
 	}
 	if r.Damaged {
-		b.Detail = "the program of version " + left + " is damaged, so the machine returned to version " + a.Version
+		b.Detail = "the executable of version " + left + " is damaged, so the machine rolled back to version " + a.Version
 		b.Remedy = "check the machine's disk, then run fleet update MACHINE"
 	}
 	return b

@@ -125,5 +125,5 @@ func (a *Agent) touchDisk() {
 // crashHung ends the process with the stacks of all goroutines, so that the service manager restarts it.
 func crashHung() {
 	debug.SetTraceback("all")
-	panic("agentd is hung: its main loop does not answer")
+	panic("agentd is hung: its main loop is not responding")
 }

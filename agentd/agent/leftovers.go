@@ -17,12 +17,12 @@ func (a *Agent) leftoverBlocker() *wire.Blocker {
 	if len(dirs) == 0 {
 		return nil
 	}
-	detail := "mount points or files of other accounts remain in " + filepath.Join(dirs[0], shim.FilesDir)
+	detail := "mount points or files owned by other accounts remain in " + filepath.Join(dirs[0], shim.FilesDir)
 	if len(dirs) > 1 {
 		detail += fmt.Sprintf(", and in the directories of %d more orders", len(dirs)-1)
 	}
 	return &wire.Blocker{Code: "files_left", Severity: wire.SeverityWarn, Detail: detail,
-		Remedy: "unmount what is mounted there, and run: fleet run MACHINE -- " + CleanCommand(a.Dirs.Data)}
+		Remedy: "unmount anything that is mounted there, then run: fleet run MACHINE -- " + CleanCommand(a.Dirs.Data)}
 }
 
 // CleanCommand returns the shell command that removes what orders have left. Unlike `sudo rm`, it stops at mount points.

@@ -52,7 +52,7 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 }
 
 // ErrRunning means that another agentd uses the data directory.
-var ErrRunning = errors.New("another agentd uses this data directory")
+var ErrRunning = errors.New("another agentd is using this data directory")
 
 // openLock opens the lock file for reading, because a file that is open for writing prevents a read-only remount. Only
 // NFS needs write access for an exclusive lock (flock(2)).

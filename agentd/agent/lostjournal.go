@@ -87,7 +87,7 @@ func (a *Agent) journalBlocker() *wire.Blocker {
 		return nil
 	}
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
-		Detail: "the machine has lost its journal of orders, and refuses the orders of each computer that does not know its new key" +
+		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
 			r.Gate.Address.SignedNote(a.signingKey(), a.store.Machine()),
 		Remedy: "run fleet host audience MACHINE " + r.Gate.Address.Announcement() + " and submit an order"}
 	if r.Journal.Unused() {

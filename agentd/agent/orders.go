@@ -217,7 +217,7 @@ func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
 func (a *Agent) CancelOrder(id string, at time.Time) error {
 	r := a.startedRunner()
 	if r == nil {
-		return errors.New("the journal of orders is not open")
+		return errors.New("the order journal is not open")
 	}
 	return r.Journal.Cancel(order.Name{Machine: a.store.Machine(), ID: id}, at)
 }

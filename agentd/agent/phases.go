@@ -40,7 +40,7 @@ func (a *Agent) canFinishOrders(artifact string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"), shim.CarryVerb, orderrun.Question)
 	cmd.Env = []string{}
 	if cmd.Run() != nil {
-		return wire.Refuse(wire.CodeConflict, "an order with phases has not ended, and version %s could not continue it", artifact[:12])
+		return wire.Refuse(wire.CodeConflict, "a multi-phase order is still in progress, and version %s would not be able to resume it", artifact[:12])
 	}
 	return nil
 }

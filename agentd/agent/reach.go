@@ -62,7 +62,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) error {
 	if filepath.Base(filepath.Dir(a.programs)) == agentpath.VersionsDir { // the service starts the program through this link
 		if _, err := exec.LookPath(filepath.Join(a.Dirs.Data, agentpath.CurrentLink, "agentd")); err != nil {
-			return fmt.Errorf("the agent could not start again: %w", err)
+			return fmt.Errorf("the agent could not restart: %w", err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachWithin)
@@ -75,7 +75,7 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 		return errors.New(clip(reason, wire.MaxBlockerText))
 	}
 	if err != nil {
-		return fmt.Errorf("a new process of the agent has failed: %w", err)
+		return fmt.Errorf("a new agent process failed: %w", err)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 // the depot that `to` names. It changes no file.
 func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag time.Duration) error {
 	if err := installation.CheckPrivate(data); err != nil {
-		return fmt.Errorf("the agent could not start again: %w", err)
+		return fmt.Errorf("the agent could not restart: %w", err)
 	}
 	via := proxy.FromEnv(os.Getenv)
 	if stored, _ := proxy.Load(data); stored != nil { // a start ignores an unreadable setting too

@@ -103,9 +103,9 @@ func NotReserved(err error) error {
 
 // nothingToDo returns the order that takes the place of one whose version the machine has.
 func nothingToDo(o *wire.Order) *wire.Order {
-	line := "agentd: this machine already has " + o.Release.String() + ", so nothing has run"
+	line := "agentd: this machine already has " + o.Release.String() + ", so nothing was run"
 	if o.Release.Removes() {
-		line = "agentd: this machine has already forgotten the release " + o.Release.Name
+		line = "agentd: this machine has already removed the release " + o.Release.Name
 	}
 	idle := &wire.Order{ID: o.ID, Machine: o.Machine, Argv: []wire.Exact{"/bin/sh", "-c", `echo "$0"`, wire.Exact(line)},
 		SignedAt: o.SignedAt, ExpiresAt: o.ExpiresAt}

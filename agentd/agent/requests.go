@@ -126,7 +126,7 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 
 func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) error {
 	if a.latched.Load() {
-		return errors.New("a person stopped this agent")
+		return errors.New("a user stopped this agent")
 	}
 	packed, truncated := logtext.Pack(logfile.WithoutPaths(lines))
 	c, cred, err := a.loop.Load().Connect()

@@ -159,7 +159,7 @@ func (a *Agent) signersRemedy(damaged []string) string {
 	for _, name := range slices.Compact(lost) {
 		remove = append(remove, name, name+statebackup.Suffix)
 	}
-	return install + "; without SSH, drop the list and then add its keys again: fleet run MACHINE --repair --dir " +
+	return install + "; without SSH, delete the signer list and then add its keys again: fleet run MACHINE --repair --dir " +
 		printable.Shell(a.Dirs.Data) + " -- " + printable.Shell(remove...)
 }
 
@@ -170,18 +170,18 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	if i := slices.Index(damaged, enroll.SignersFile); i >= 0 {
 		damaged = slices.Delete(damaged, i, i+1)
 		out = append(out, wire.Blocker{Code: "artifact_signers_damaged", Severity: wire.SeverityWarn,
-			Detail: "the file artifact-signers is damaged or missing, so the machine may refuse updates from a bundle",
+			Detail: "the artifact-signers file is damaged or missing, so the machine may reject updates from a bundle",
 			Remedy: "run fleet install HOST; without SSH, run the bundle on the machine again"})
 	}
 	if len(damaged) > 0 {
 		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,
-			Detail: "a list of signers is damaged or missing, so the machine may refuse keys that it should accept: " + strings.Join(damaged, ", "),
+			Detail: "a signer list is damaged or missing, so the machine may reject keys that it should accept: " + strings.Join(damaged, ", "),
 			Remedy: a.signersRemedy(damaged)})
 	}
 	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, agentpath.InstallationFile))
 	if err == nil && !isInstallationID(id) {
 		out = append(out, wire.Blocker{Code: "installation_damaged", Severity: wire.SeverityBlock,
-			Detail: "the file installation is damaged and has no usable copy, so the machine refuses all orders",
+			Detail: "the file named installation is damaged and has no usable copy, so the machine rejects all orders",
 			Remedy: "restore the file from a backup; or delete the machine, remove the file, and install the machine again"})
 	}
 	r := &a.repairs
@@ -189,8 +189,8 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	defer r.mu.Unlock()
 	if len(r.repaired) > 0 && time.Since(r.repairedAt) < repairShownFor {
 		out = append(out, wire.Blocker{Code: "file_repaired", Severity: wire.SeverityWarn,
-			Detail: "agentd has repaired damaged files: " + strings.Join(r.repaired, ", "),
-			Remedy: "check the machine's disk; this warning ends after a day, or when agentd restarts"})
+			Detail: "agentd repaired damaged files: " + strings.Join(r.repaired, ", "),
+			Remedy: "check the machine's disk; this warning clears after a day, or when agentd restarts"})
 	}
 	return out
 }

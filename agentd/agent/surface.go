@@ -123,7 +123,7 @@ func (a *Agent) setLoopbackError(err error) {
 		}
 		return
 	}
-	msg := "cannot serve the loopback port: " + err.Error()
+	msg := "cannot listen on the loopback port: " + err.Error()
 	if old := a.loopErr.Swap(&msg); old == nil || *old != msg {
 		a.Log.Error("cannot serve the loopback port", "error", err)
 		a.probes.Recheck()

@@ -63,10 +63,10 @@ func (d *depotBlock) note(err error, depotURL string) (changed bool) {
 		return false
 	}
 	port := cmp.Or(u.Port(), "443")
-	remedy := "allow the depot's name and port at the proxy"
+	remedy := "configure the proxy to allow the depot's host name and port"
 	if port != "443" {
 		remedy = "allow CONNECT to port " + port + ` at the proxy (in Squid: SSL_ports), or follow "Use only port 443" in docs/guides/plane.md`
 	}
 	return d.warning.Swap(&wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
-		Detail: "the machine's proxy refuses to connect to the depot on port " + port + ", so output, files and shells do not get through"}) == nil
+		Detail: "the machine's proxy refuses to connect to the depot on port " + port + ", so output, file transfers and shells cannot get through"}) == nil
 }

@@ -70,7 +70,7 @@ func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest, path string, 
 func (s *Server) listActivity(w http.ResponseWriter, r *http.Request) error {
 	since, err := time.Parse(time.RFC3339, r.URL.Query().Get("since"))
 	if err != nil {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "since must be a time in RFC 3339")
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "since must be an RFC 3339 timestamp")
 	}
 	s.Sessions.RecordEnds()
 	w.Header().Set("Content-Type", "application/jsonl")

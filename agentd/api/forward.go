@@ -81,7 +81,7 @@ func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(n
 	return nil
 }
 
-var errTarget = errors.New("it is neither a port nor the path of a socket")
+var errTarget = errors.New("not a port or a socket path")
 
 func dialTarget(ctx context.Context, f *files.Files, to string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
@@ -116,9 +116,9 @@ func targetError(to string, err error) error {
 	case errors.Is(err, errTarget):
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("cannot forward to %.64q: %v", to, err))
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
-		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("nothing listens on %.64s on the machine", to))
+		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("nothing is listening on %.64s on the machine", to))
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.EAGAIN): // the target's listen queue is full
-		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the program that listens on %.64s on the machine does not accept connections at the moment", to))
+		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the program listening on %.64s on the machine is not accepting connections right now", to))
 	case errors.Is(err, fs.ErrPermission):
 		return refuse(http.StatusForbidden, wire.CodeForbidden, fmt.Sprintf("the account is not allowed to connect to %.64s", to))
 	}

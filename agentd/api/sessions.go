@@ -143,7 +143,7 @@ func (s *Server) checkDraining(id string) error {
 	if _, err := s.Sessions.WorkspaceOf(id); err == nil {
 		return nil
 	}
-	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeDraining, Message: "this machine is draining and starts no sessions", Hint: "to let the machine accept work again, run fleet undrain MACHINE"}}
+	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeDraining, Message: "this machine is draining and does not accept new sessions", Hint: "to let the machine accept work again, run fleet undrain MACHINE"}}
 }
 
 func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
@@ -172,7 +172,7 @@ func sessionError(err error) error {
 	var alone *session.AloneError
 	switch {
 	case errors.As(err, &alone):
-		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeOrderAlone, Message: err.Error(), Hint: "if the order hangs, a shell at a terminal still works: fleet shell MACHINE"}}
+		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeOrderAlone, Message: err.Error(), Hint: "if the order hangs, you can still open an interactive shell: fleet shell MACHINE"}}
 	case errors.As(err, &bad), errors.Is(err, session.ErrBadSignal):
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 	case errors.Is(err, session.ErrNotFound):

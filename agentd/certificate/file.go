@@ -134,7 +134,7 @@ func decode(b []byte) (*KeyPair, error) {
 // every connection (R27).
 func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
 	if len(a.Chain) > maxChainText {
-		return nil, errors.New("the plane's answer contains a certificate chain that is too long")
+		return nil, errors.New("the plane returned a certificate chain that is too long")
 	}
 	var c tls.Certificate
 	for rest := []byte(a.Chain); ; {
@@ -143,25 +143,25 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 			break
 		}
 		if block.Type != "CERTIFICATE" || len(c.Certificate) == maxChain {
-			return nil, errors.New("the plane's answer is not a certificate chain")
+			return nil, errors.New("the plane's response is not a certificate chain")
 		}
 		c.Certificate = append(c.Certificate, block.Bytes)
 	}
 	if len(c.Certificate) == 0 {
-		return nil, errors.New("the plane's answer contains no certificate")
+		return nil, errors.New("the plane's response contains no certificate")
 	}
 	leaf, err := x509.ParseCertificate(c.Certificate[0])
 	if err != nil {
-		return nil, errors.New("the plane's answer contains a malformed certificate")
+		return nil, errors.New("the plane returned a malformed certificate")
 	}
 	if a.Machine != h.Machine || !h.key.PublicKey.Equal(leaf.PublicKey) {
-		return nil, errors.New("the plane's answer contains a certificate for another key or machine")
+		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
 	if _, err := wire.PlaneURL(a.URL); err != nil || len(a.URL) > maxURL {
-		return nil, errors.New("the plane's answer contains no valid URL at which to use the certificate")
+		return nil, errors.New("the plane's response contains no valid URL at which to use the certificate")
 	}
 	if a.IssuedAt.Before(leaf.NotBefore) || !a.IssuedAt.Before(leaf.NotAfter) {
-		return nil, errors.New("the plane's answer contains a certificate that has expired or is not valid yet")
+		return nil, errors.New("the plane returned a certificate that has expired or is not valid yet")
 	}
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
@@ -170,7 +170,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 		n.Expires = last
 	}
 	if n.IssuedAt.Year() < 0 || n.Expires.Year() > 9999 { // the file could not hold these times
-		return nil, errors.New("the plane's answer contains a certificate with an impossible date")
+		return nil, errors.New("the plane returned a certificate with an invalid date")
 	}
 	n.at = renewAt()
 	return &n, nil

@@ -33,7 +33,7 @@ func OfService() (string, error) {
 	}
 	path := servicePath(string(membership))
 	if path == "" {
-		return "", errors.New("the service has no cgroup of version 2")
+		return "", errors.New("the service is not in a cgroup v2 hierarchy")
 	}
 	for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
 		dir := filepath.Join(mount, path)

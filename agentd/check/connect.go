@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-var errNotAccepted = errors.New("the plane has not accepted a check yet")
+var errNotAccepted = errors.New("the plane has not accepted a check-in yet")
 
 // Connect returns a new plane client and the credential that the last accepted check presented. The client has
 // connections of its own, so its requests do not delay a check (R17). The caller must close the client.

@@ -42,7 +42,7 @@ func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallback {
 	return f
 }
 
-var errNoFetcher = errors.New("no credential is left with which to fetch the plane's settings")
+var errNoFetcher = errors.New("cannot fetch the shared settings from the plane: no usable credential remains")
 
 // Material implements credential.Fetcher.
 func (f *fallback) Material(ctx context.Context, c credential.Credential, kind string, version int64) (*wire.Material, int64, error) {

@@ -147,9 +147,9 @@ func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.
 	case err != nil:
 		return err
 	case got == nil:
-		return fmt.Errorf("the plane at the new URL distributes version %d of the signed statement, not the version that is being applied", want)
+		return fmt.Errorf("the plane at the new URL serves version %d of the signed statement, not the version being applied", want)
 	case *got != *m:
-		return errors.New("the plane at the new URL distributes a different signed statement with the same version")
+		return errors.New("the plane at the new URL serves a different signed statement with the same version")
 	}
 	return nil
 }

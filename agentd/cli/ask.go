@@ -25,8 +25,8 @@ type idOptions struct {
 
 func idCommand() *command.Command {
 	var opts idOptions
-	return &command.Command{Name: "id", Summary: "print the machine ID, or the machine's address for orders",
-		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience", "print the address that fleet needs to encrypt orders for this machine")),
+	return &command.Command{Name: "id", Summary: "print the machine ID or the machine's encryption key",
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience", "print the encryption key that fleet needs to send orders to this machine")),
 		Run: inDirs(func(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 			machine := credential.Open(credential.Dir(d.Data)).Machine()
 			if machine == "" {
@@ -113,7 +113,7 @@ type revokedDoc struct {
 
 func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts tokenOptions) error {
 	if !opts.all {
-		return fault.Usagef("revoke needs --all; single tokens cannot be revoked")
+		return fault.Usagef("revoke requires --all; individual tokens cannot be revoked")
 	}
 	n := revokedDoc{Schema: schemaRevoked}
 	if err := newLocal(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
@@ -176,7 +176,7 @@ func status(ctx context.Context, c *command.Call, d agentpath.Dirs, version stri
 func printStatus(w *command.Text, s wire.AgentStatus) error {
 	state := s.State
 	if state == "revoked" {
-		state += ": this machine was deleted; a person must install it again"
+		state += ": this machine was deleted and must be installed again"
 	}
 	w.Printf("agent       %s\n", state)
 	w.Printf("machine     %s\nplane       %s\ncredential  %s, generation %d\n", dash(s.Machine), dash(s.Plane), s.Credential, s.Generation)

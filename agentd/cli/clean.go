@@ -12,9 +12,9 @@ import (
 )
 
 func cleanCommand() *command.Command {
-	return &command.Command{Name: "clean", Summary: "remove the files that ended orders have left",
-		Help: `The agent cannot remove what an order has created as another account, for example with sudo. Run
-this command as root for these files. It leaves mount points with their contents, and names them.`,
+	return &command.Command{Name: "clean", Summary: "remove files left behind by finished orders",
+		Help: `The agent cannot remove files that an order created as another account, for example with sudo. Run
+this command as root to remove them. It skips mount points and their contents, and lists them.`,
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, _, err := dirs(ctx, c)
 			if err != nil && d.Data == "" { // root may not trust another account's service record, and does not need it
@@ -26,8 +26,8 @@ this command as root for these files. It leaves mount points with their contents
 
 func removeLeftovers(d agentpath.Dirs) error {
 	if err := session.RemoveLeftovers(filepath.Join(d.Data, agentpath.SessionsDir)); err != nil {
-		return fault.New(fault.Refused, "files_left", "cannot remove all that orders have left: %w", err).
-			WithHint("unmount what is mounted there, and run on the machine: %s", agent.CleanCommand(d.Data))
+		return fault.New(fault.Refused, "files_left", "cannot remove some files left behind by orders: %w", err).
+			WithHint("unmount anything that is mounted there, then run this on the machine: %s", agent.CleanCommand(d.Data))
 	}
 	return nil
 }

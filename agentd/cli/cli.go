@@ -28,7 +28,7 @@ func Main(args []string, std command.IO, version string) int {
 // App describes the commands of agentd.
 func App(version string) *command.App {
 	return &command.App{
-		Name: "agentd", Summary: "connect this machine to its plane, and let people run commands on it", Version: version, Examples: examples,
+		Name: "agentd", Summary: "connect this machine to its plane, and let users run commands on it", Version: version, Examples: examples,
 		Flags: new(globalOptions).flags(),
 		Around: func(ctx context.Context, _ *command.Call, run func(context.Context) error) error {
 			inherited.CloseOnExec() // enroll, start and other commands leave processes in the background
@@ -51,7 +51,7 @@ type globalOptions struct {
 func (o *globalOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.data, "data", "", "the agent's data `DIR`"),
-		command.String(&o.runtime, "runtime", "", "the `DIR` of the agent's sockets"),
+		command.String(&o.runtime, "runtime", "", "the `DIR` for the agent's sockets"),
 	}
 }
 

@@ -44,7 +44,7 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	}
 	sentence := map[string]string{
 		credential.Installed: "installed the credential of %s, generation %d",
-		credential.Same:      "the credential of %s, generation %d, is installed already",
+		credential.Same:      "the credential of %s, generation %d, is already installed",
 		credential.Replaced:  "replaced the old credential with that of %s, generation %d",
 	}[outcome]
 	c.Notef(sentence, doc.Machine, doc.Generation)

@@ -13,7 +13,7 @@ import (
 
 func probeCommand() *command.Command {
 	return &command.Command{Name: "probe", Summary: "run the probes and health checks now, and show the blockers",
-		Help:  "The plane gets the result with the next check. The exit code is 0 even if the machine is blocked.",
+		Help:  "The result is sent with the next check-in. The exit code is 0 even if the machine is blocked.",
 		Flags: command.JSONFlags(false), Run: inInstallation(probe)}
 }
 
@@ -30,8 +30,8 @@ type logsOptions struct {
 
 func logsCommand() *command.Command {
 	var opts logsOptions
-	return &command.Command{Name: "logs", Summary: "show the log of the agent",
-		Help: "The command reads the log files, so it also works while the agent does not run.",
+	return &command.Command{Name: "logs", Summary: "show the agent's log",
+		Help: "This command reads the log files, so it also works when the agent is not running.",
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
 			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines")},

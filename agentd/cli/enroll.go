@@ -56,20 +56,20 @@ type enrollOptions struct {
 
 func enrollCommand(version string) *command.Command {
 	var opts enrollOptions
-	return &command.Command{Name: "enroll", Summary: "show a code, wait until a person approves it, and install the agent",
-		Help: `Use this on a machine that fleet cannot reach over SSH. The file from fleet artifact
+	return &command.Command{Name: "enroll", Summary: "show a code, wait for a user to approve it, and install the agent",
+		Help: `Use this on a machine that fleet cannot reach over SSH. The script written by fleet artifact
 bundle runs this command. You can also run it from an unpacked artifact.
 
 The command verifies the artifact, shows a code and a URL, and waits for up to ten
-minutes. A logged-in person approves the code at the URL or with fleet approve. The
-agent then gets its credential, is registered as a service and checks in. A person who
-gives fleet approve the long code becomes a signer, and can give orders at once.
+minutes. A logged-in user approves the code at the URL or with fleet approve. The
+agent then receives its credential, is registered as a service and checks in. A user who
+passes the long code to fleet approve becomes a signer and can send orders immediately.
 
-With --admission, the command shows no code and needs nobody. The file has the plane's URL,
+With --admission, no code or approval is needed. The file contains the plane's URL,
 its root certificate and a join token, so --plane and --ca-pin are not used.
 
-The scope is system for root, and user for any other account. After an interruption,
-run the command again to finish. An admitted machine needs no second approval. If an
+The scope is system for root, and user for any other account. If the command is interrupted,
+run it again to finish. An admitted machine does not need a second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
 		Flags: command.JSONFlags(true).With(opts.proxy.Flags()...).With(
 			command.String(&opts.plane, "plane", "", "the plane's `URL`"),
@@ -79,9 +79,9 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.String(&opts.initialSigners, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
 			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
-			command.String(&opts.image, "image", "", "`DIR` of the first-boot service; the machine asks with its serial number"),
+			command.String(&opts.image, "image", "", "`DIR` of the first-boot service; the machine requests approval with its serial number"),
 			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
-			command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
+			command.String(&opts.meetings, "meetings", "", "turn relayed connections `on|off` (default: unchanged, initially on)"),
 			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
 			command.Bool(&opts.noQR, "no-qr", "do not show a QR code of the URL"),
 		),
@@ -253,7 +253,7 @@ func (e *enrolling) printResult() error {
 	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
 	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent))
 	if address, err := e.orderAddress(); err == nil && !e.addressSent {
-		e.Notef("before you send the first order to this machine, run this command on your own computer: fleet host audience %s %s", e.doc.Machine, address)
+		e.Notef("before you send the first order to this machine, run this command on your workstation: fleet host audience %s %s", e.doc.Machine, address)
 	}
 	return nil
 }
@@ -298,7 +298,7 @@ type granted struct {
 func (e *enrolling) orderAddress() (order.Address, error) {
 	recipient, err := agent.OrderRecipient(e.dirs.Data)
 	if err != nil {
-		return order.Address{}, fmt.Errorf("cannot read this machine's key for orders: %w", err)
+		return order.Address{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
 	}
 	return order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}, nil
 }
@@ -412,7 +412,7 @@ func (e *enrolling) startService(ctx context.Context) error {
 			return ctx.Err()
 		}
 		return fault.New(fault.Failure, "service_failed", "the machine is admitted, but its service cannot be registered: %s", strings.TrimSpace(said+" "+err.Error())).
-			WithHint("run the same command again to finish; it needs no second approval")
+			WithHint("run the same command again to finish; no second approval is needed")
 	}
 	var reg wire.Registered
 	if err := json.Unmarshal(out, &reg); err != nil || reg.Schema != wire.SchemaRegistered {
@@ -422,11 +422,11 @@ func (e *enrolling) startService(ctx context.Context) error {
 		e.Notef("%s", w)
 	}
 	if why := volatile.Reason(e.dirs.Data); why != "" {
-		e.Notef("warning: the next boot will undo this installation: %s; %s", why, volatile.Remedy(e.dirs.Data))
+		e.Notef("warning: this installation will be lost at the next reboot: %s; %s", why, volatile.Remedy(e.dirs.Data))
 	}
 	e.doc.Manager = reg.Manager
 	if reg.Stopped || stopfile.Stop(e.dirs).Present() {
-		return fault.New(fault.Refused, "stopped", "the agent is installed, but not started, because a person stopped it").
+		return fault.New(fault.Refused, "stopped", "the agent is installed but was not started, because a user stopped it").
 			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
 	return e.firstCheck(ctx)
@@ -455,7 +455,7 @@ func (e *enrolling) firstCheck(ctx context.Context) error {
 		case st.LastCheck != nil && st.LastCheck.Error != "":
 			last = errors.New(st.LastCheck.Error)
 		default:
-			last = errors.New("no check yet")
+			last = errors.New("no check-in yet")
 		}
 		err = pauses.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {

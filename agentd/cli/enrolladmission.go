@@ -27,7 +27,7 @@ func (e *enrolling) readAdmission() error {
 	}
 	b, err := durable.ReadSecret(file, join.MaxAdmission)
 	if err != nil {
-		return fmt.Errorf("cannot read the admission: %w", err)
+		return fmt.Errorf("cannot read the admission file: %w", err)
 	}
 	e.admission, err = join.ParseAdmission(textfile.Decode(b))
 	if err != nil {
@@ -35,7 +35,7 @@ func (e *enrolling) readAdmission() error {
 	}
 	keys, err := artifact.ParseSigners([]byte(e.admission.Signer))
 	if err != nil || len(keys) != 1 {
-		return fault.Usagef(`cannot use the admission in %s: its field "signer" is malformed`, file)
+		return fault.Usagef(`cannot use the admission in %s: its "signer" field is malformed`, file)
 	}
 	e.opts.plane = e.admission.Plane.URL
 	e.opts.caPin = ""
@@ -48,7 +48,7 @@ func (e *enrolling) refuseOtherAdmission(machine string) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s, so it cannot join as %s", machine, e.admission.Name).
-		WithHint("remove the old installation, and join again: %s\nthat leaves %s at the plane, where it may be the original of this disk; a disk image must not contain a machine that has joined",
+		WithHint("remove the old installation, then join again: %s\nthis leaves %s registered at the plane, since it may be the machine that this disk was copied from; a disk image must not contain a machine that has already joined",
 			command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, "agentd"), "uninstall"), machine)
 }
 

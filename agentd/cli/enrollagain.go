@@ -58,7 +58,7 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	var r *plane.Refusal
 	switch {
 	case errors.As(err, &r) && r.Code == wire.CodeRevoked && r.Machine == cred.Machine:
-		e.Notef("the plane has deleted %s, so this machine needs a new approval", machine)
+		e.Notef("%s was deleted at the plane, so this machine must be approved again", machine)
 		return true, nil
 	case err == nil || r != nil: // TLS succeeded with the stored roots, so this is the same plane
 		return false, nil
@@ -67,6 +67,6 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	case e.opts.replace:
 		return true, nil
 	}
-	return false, fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at a plane with the same URL but another root certificate", machine).
+	return false, fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at a plane with the same URL but a different root certificate", machine).
 		WithHint("if the plane was set up again from scratch, run the same command with --replace")
 }

@@ -66,7 +66,7 @@ func (e *enrolling) show(a wire.EnrollAnswer, code join.Code) {
 	e.Notef("open  %s", a.URL)
 	e.Notef("code  %s   (or: fleet approve %s)", a.Code, code.Reveal())
 	if code.IsLong() {
-		e.Notef("The long code also lets the approver give orders. Never enter it on a web page.")
+		e.Notef("The long code also lets the approver send orders. Never enter it on a web page.")
 	}
 	e.Notef("The code is valid until %s. Waiting …", a.ExpiresAt.Local().Format(time.TimeOnly))
 }

@@ -54,12 +54,12 @@ func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, roots st
 		Serial: join.Describe(string(files[1])), Model: join.Describe(string(files[2]))}
 	if why := volatile.Reason(e.dirs.Data); why != "" {
 		r.Model = join.Describe(join.InMemory + cmp.Or(r.Model, "unknown model"))
-		e.Notef("warning: the next boot will undo this installation: %s", why)
+		e.Notef("warning: this installation will be lost at the next reboot: %s", why)
 	}
 	e.Notef("asking for approval with the serial number %q and the code %s", r.Serial, r.Code().Reveal())
 	approved, err := device.Join(ctx, asking, r)
 	if errors.Is(err, enroll.ErrTaken) {
-		return approved, fmt.Errorf("%w; this machine asks again with new ones", err)
+		return approved, fmt.Errorf("%w; this machine will try again with new keys", err)
 	}
 	return approved, err
 }

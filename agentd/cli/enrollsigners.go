@@ -56,7 +56,7 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.Names(have))
 			return nil
 		}
-		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
+		e.Notef("without --signers FILE, this machine will not accept orders or changes to the plane's URL or root certificate")
 		return nil
 	}
 	if e.team == nil {
@@ -94,7 +94,7 @@ func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer,
 	}
 	admitters, _, err := signerfile.Read([]byte(key))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the key of the person who admitted the machine: %w", err)
+		return nil, fmt.Errorf("cannot read the key of the user who admitted the machine: %w", err)
 	}
 	for _, admitter := range admitters {
 		hasLeft := e.team != nil && slices.Contains(e.team.Former, admitter.Fingerprint)

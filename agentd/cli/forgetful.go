@@ -15,13 +15,13 @@ const askAboutDiskWithin = 5 * time.Second
 
 // refuseLostChange returns an error if the next boot would undo a change to the data directory.
 func refuseLostChange(ctx context.Context, d agentpath.Dirs) error {
-	return errIfForgets(ctx, d, "the next boot would undo this change")
+	return errIfForgets(ctx, d, "this change would be lost at the next reboot")
 }
 
 // reportLostRemoval is for a change that removes keys. Such a change is made in any case, so that the keys are out at
 // least until the boot, and so that the plane's word about the disk cannot keep a key in.
 func reportLostRemoval(ctx context.Context, d agentpath.Dirs) error {
-	return errIfForgets(ctx, d, "the signers are changed only until the next boot, which brings removed keys back")
+	return errIfForgets(ctx, d, "this change to the signers lasts only until the next reboot, which restores any removed keys")
 }
 
 func errIfForgets(ctx context.Context, d agentpath.Dirs, consequence string) error {

@@ -21,7 +21,7 @@ func showHealth(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	err := newLocal(d.Runtime).call(ctx, "GET", wire.PathHealthChecks, nil, &doc)
 	return c.Show(doc, err, func() error {
 		if len(doc.Checks) == 0 {
-			c.Notef("the agent has found no health checks in %s", doc.Dir)
+			c.Notef("the agent found no health checks in %s", doc.Dir)
 		}
 		for _, line := range doc.Lines(time.Now()) {
 			c.Stdout.Printf("%s\n", line)

@@ -122,12 +122,12 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20))
 	if err != nil {
-		return fmt.Errorf("cannot read agentd's answer: %w", err)
+		return fmt.Errorf("cannot read agentd's response: %w", err)
 	}
 	if resp.StatusCode >= 300 {
 		var e wire.Error
 		if json.Unmarshal(b, &e) != nil || e.Error.Code == "" {
-			return fmt.Errorf("agentd answered with status %d", resp.StatusCode)
+			return fmt.Errorf("agentd responded with status %d", resp.StatusCode)
 		}
 		return fault.New(fault.Failure, e.Error.Code, "%s", e.Error.Message)
 	}

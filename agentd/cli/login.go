@@ -25,10 +25,10 @@ type loginOptions struct {
 func loginCommand() *command.Command {
 	var opts loginOptions
 	return &command.Command{Name: "login", Summary: "print a token for starting sessions with the environment of this login",
-		Help: `Sessions that are started with the token get the variables, the umask and the limits of the shell in
-which you run this command. fleet runs it once on each SSH connection.`,
-		Flags: command.Flags{command.Bool(&opts.keep, "keep", "print no token; store the environment for orders, as fleet install does"),
-			command.Int(&opts.process, "process", 0, "use the variables with which the process `PID` started (Linux only)")},
+		Help: `Sessions started with the token inherit the environment variables, umask and resource limits of
+the shell in which you run this command. fleet runs it once per SSH connection.`,
+		Flags: command.Flags{command.Bool(&opts.keep, "keep", "save the environment for orders instead of printing a token, as fleet install does"),
+			command.Int(&opts.process, "process", 0, "use the initial environment of process `PID` (Linux only)")},
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, acct, err := dirs(ctx, c)
 			if err != nil {
@@ -76,6 +76,6 @@ func (e *enrolling) keepLogin(ctx context.Context) {
 	l := login.ReadShell(ctx, e.account.Home, os.Environ())
 	l.Env = append(l.Env, wire.Bytes("SHELL="+e.account.Shell))
 	if err := login.Keep(e.dirs.Data, l); err != nil {
-		e.Notef("cannot save the umask and the variables of this shell, so orders will not get them: %v", err)
+		e.Notef("cannot save this shell's umask and environment, so orders will not inherit them: %v", err)
 	}
 }

@@ -19,8 +19,8 @@ func outputCommand() *command.Command {
 	return &command.Command{
 		Name:    "output",
 		Args:    "ORDER",
-		Summary: "print the output that this machine has of an order",
-		Help:    "agentd need not run. For an order that still runs, the command prints the output so far.",
+		Summary: "print an order's output as stored on this machine",
+		Help:    "agentd does not need to be running. If the order is still running, this prints the output so far.",
 		Min:     1,
 		Max:     1,
 		Run:     inDirs(runOutput),
@@ -44,7 +44,7 @@ func runOutput(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 		case err != nil || !ok:
 			return err
 		case chunk.Data == nil:
-			c.Notef("agentd: %d bytes of output are missing, because the machine has deleted them", chunk.To-chunk.Offset)
+			c.Notef("agentd: %d bytes of output are missing because the machine deleted them", chunk.To-chunk.Offset)
 		case chunk.Stream == outputspool.Stderr:
 			_, err = c.Stderr.Raw().Write(chunk.Data)
 		default:

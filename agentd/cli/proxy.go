@@ -28,9 +28,9 @@ func proxyCommand() *command.Command {
 	return &command.Command{Name: "proxy", Summary: "manage the proxy through which this machine reaches the plane",
 		Sub: []*command.Command{
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
-			{Name: "set", Summary: "test a proxy, store it, and use it at once",
+			{Name: "set", Summary: "test a proxy, save it, and start using it immediately",
 				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.Force(&set.force)), Run: inDirs(set.run)},
-			{Name: "detect", Summary: "store the proxy from this login's environment, unless a person chose another setting", Run: inDirs(detectProxy)},
+			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: inDirs(detectProxy)},
 		}}
 }
 

@@ -16,7 +16,7 @@ func reachCommand() *command.Command {
 	return &command.Command{
 		Name:    agent.ReachVerb,
 		Args:    "DATA [DEPOT PIN LAG]",
-		Summary: "try the plane or a depot, as the agent would after a restart",
+		Summary: "test the connection to the plane or a depot, as the agent would after a restart",
 		Hidden:  true,
 		Raw: func(ctx context.Context, std command.IO, args []string) int {
 			var to wire.OrderReach

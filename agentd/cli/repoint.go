@@ -23,9 +23,9 @@ const (
 
 func repointCommand() *command.Command {
 	return &command.Command{
-		Name: "repoint", Summary: "replace a URL or root with which the machine cannot reach its plane",
-		Help: "The input is a JSON object with the members url and roots_pem. Nothing changes if the stored\n" +
-			"values work, or if the given ones do not. The credential stays. fleet install runs this command.",
+		Name: "repoint", Summary: "replace the plane's URL or root certificate if the stored one does not work",
+		Help: "The input is a JSON object with the fields url and roots_pem. Nothing changes if the stored\n" +
+			"values work or the new ones do not. The credential is kept. fleet install runs this command.",
 		Run: inDirs(runRepoint),
 	}
 }
@@ -34,7 +34,7 @@ func repointCommand() *command.Command {
 func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var doc wire.CredentialPlane
 	if json.NewDecoder(io.LimitReader(c.Input(), maxPlaneDocument)).Decode(&doc) != nil {
-		return fault.Usagef("the input is not a JSON object with the members url and roots_pem")
+		return fault.Usagef("the input is not a JSON object with the fields url and roots_pem")
 	}
 	store := credential.Open(credential.Dir(d.Data))
 	stored, _ := store.Plane()

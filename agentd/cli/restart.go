@@ -35,7 +35,7 @@ func runRestart(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fault.New(fault.NotYet, "not_restarted", "the agent does not answer after the restart")
+			return fault.New(fault.NotYet, "not_restarted", "the agent is not responding after the restart")
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

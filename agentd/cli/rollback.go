@@ -9,7 +9,7 @@ import (
 )
 
 func rollbackCommand() *command.Command {
-	return &command.Command{Name: "rollback", Summary: "return to the version that ran before the last update",
+	return &command.Command{Name: "rollback", Summary: "roll back to the version from before the last update",
 		Help: `Running sessions continue. If the previous version does not check in, the machine
 returns to the current one. A second rollback undoes the first. The command can run
 as an order.`,

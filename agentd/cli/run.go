@@ -35,8 +35,8 @@ type runOptions struct {
 func runCommand(version string) *command.Command {
 	var opts runOptions
 	return &command.Command{Name: "run", Summary: "run the agent in the foreground, as service managers do",
-		Help: "If a person has stopped the agent with `agentd stop`, this command exits at once with code 0.\n" +
-			"SIGTERM stops the agent. SIGHUP makes it read its credential files again.",
+		Help: "If a user stopped the agent with `agentd stop`, this command exits immediately with code 0.\n" +
+			"SIGTERM stops the agent. SIGHUP reloads its credential files.",
 		Flags: command.Flags{command.String(&opts.listen, "listen", "", "also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
 		Run:   func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts, version) }}
 }
@@ -70,7 +70,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
 	if l := stopfile.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
-		c.Notef("agentd: a person stopped this agent; `agentd start` starts it again")
+		c.Notef("agentd: a user stopped this agent; run `agentd start` to start it again")
 		return nil
 	}
 	// agentd is idle most of the time, so frequent garbage collection costs little

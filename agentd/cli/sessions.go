@@ -14,8 +14,8 @@ import (
 )
 
 func sessionsCommand() *command.Command {
-	return &command.Command{Name: "sessions", Summary: "list the sessions and orders that run or have run",
-		Help:  "agentd output prints the output of an order. Orders that still wait at the plane are not listed.",
+	return &command.Command{Name: "sessions", Summary: "list running and finished sessions and orders",
+		Help:  "Use agentd output to print an order's output. Orders still waiting at the plane are not listed.",
 		Flags: command.JSONFlags(false), Run: inDirs(runSessions)}
 }
 

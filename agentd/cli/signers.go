@@ -41,14 +41,14 @@ func signersCommand() *command.Command {
 				Run:   inDirs(add.run)},
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
 			signersSyncCommand(),
-			{Name: "show", Summary: "print the team's signed lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
-			{Name: "pin", Summary: "print the pin of the team's list in force, for fleet team sync", Hidden: true, Run: inDirs(printPin)},
+			{Name: "show", Summary: "print the team's signed member lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
+			{Name: "pin", Summary: "print the pin of the current member list, for fleet team sync", Hidden: true, Run: inDirs(printPin)},
 			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: inDirs(reportSigners)},
 		}}
 }
 
 func numberFlag(into *int64) command.Flag {
-	return command.Int(into, "number", 0, "when the change was asked for, in `MS` since 1970 (default: now); no addition undoes a later removal")
+	return command.Int(into, "number", 0, "time of the request, in `MS` since 1970 (default: now); never overrides a later removal")
 }
 
 func listSigners(_ context.Context, c *command.Call, d agentpath.Dirs) error {
@@ -114,7 +114,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 	for _, key := range keys {
 		old, _ := signerfile.Find(have, key.Fingerprint)
 		if old.Confined() && !key.Confined() && key.Kind() != wire.SignerFull {
-			return fault.New(fault.Refused, "would_widen", "the key %s is limited, and this would let it run any command; repeat --allow and --allow-script, or remove the key first", key.Fingerprint)
+			return fault.New(fault.Refused, "would_widen", "the key %s is limited, and this would let it run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
 		}
 	}
 	return nil

@@ -30,10 +30,10 @@ func signersSyncCommand() *command.Command {
 	opts := new(signersSyncOptions)
 	return &command.Command{
 		Name:    "sync",
-		Summary: "apply a team's list from standard input, as fleet team sync does",
+		Summary: "apply a member list from standard input, as fleet team sync does",
 		Hidden:  true,
 		Flags: command.Flags{
-			command.Bool(&opts.exact, "exact", "also remove the signers that are not in the list"),
+			command.Bool(&opts.exact, "exact", "also remove signers that are not in the member list"),
 			numberFlag(&opts.number),
 		},
 		Run: opts.run,
@@ -47,11 +47,11 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	}
 	text, err := io.ReadAll(io.LimitReader(c.Input(), signerfile.MaxTeamText+1))
 	if err != nil {
-		return fmt.Errorf("cannot read the list: %w", err)
+		return fmt.Errorf("cannot read the member list: %w", err)
 	}
 	list, err := signerfile.ParseTeam(text)
 	if err != nil {
-		return fmt.Errorf("cannot read the list: %w", err)
+		return fmt.Errorf("cannot read the member list: %w", err)
 	}
 	defer changingSigners(ctx, c, d)()
 	number := cmp.Or(signers.Number(opts.number), signers.Now)
@@ -66,11 +66,11 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return errors.Join(err, loginsErr)
 	})
 	if errors.Is(err, signerfile.ErrOlderList) {
-		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team's directory; if the removal has lost a merge, repeat it with fleet team rm")
+		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team directory; if the removal was lost in a merge, repeat it with fleet team rm")
 	}
 	if teamlist.IsForeign(err) {
 		return fault.New(fault.Refused, "team_list_foreign", "%w", err).
-			WithHint("update your copy of the team's directory, and join a fork with fleet team merge; to replace the machine's team: fleet team sync --take-over")
+			WithHint("update your copy of the team directory, and resolve any fork with fleet team merge; to replace the machine's team, run: fleet team sync --take-over")
 	}
 	return cmp.Or(err, reportLostRemoval(ctx, d))
 }
@@ -98,7 +98,7 @@ func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err 
 		return err
 	})
 	if err == nil && len(result.Former) > 0 {
-		err = fault.New(fault.Refused, "former_key_logs_in", "the signers follow the team, but %s still lets a former key log in: %s", path, strings.Join(result.Former, ", ")).
+		err = fault.New(fault.Refused, "former_key_logs_in", "the signers now match the team, but %s still allows a removed key to log in: %s", path, strings.Join(result.Former, ", ")).
 			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")
 	}
 	return result.Changed, err
@@ -107,7 +107,7 @@ func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err 
 func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	inForce := signers.Chain(d.Data)
 	if inForce == nil {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no chain of a team's lists")
+		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no member list history")
 	}
 	for line := range strings.Lines(string(inForce.ForNewParty().Format())) {
 		if _, err := c.Stdout.Println(strings.TrimSpace(line)); err != nil {

@@ -97,7 +97,7 @@ type startOptions struct {
 func startCommand(version string) *command.Command {
 	var opts startOptions
 	return &command.Command{Name: "start", Summary: "start the agent",
-		Flags: append(command.JSONFlags(false), command.Bool(&opts.unlessStopped, "unless-stopped", "do not start an agent that a person stopped"),
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.unlessStopped, "unless-stopped", "do not start the agent if a user stopped it"),
 			command.Bool(&opts.adopt, "adopt", "if this host replaces another one with the same home directory, take over that host's installation")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			in := inDirs
@@ -156,7 +156,7 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 }
 
 func errStopped() error {
-	return fault.New(fault.Refused, "stopped", "the agent was stopped by a person").WithHint("run agentd start on the machine, or fleet start on a workstation")
+	return fault.New(fault.Refused, "stopped", "the agent was stopped by a user").WithHint("run agentd start on the machine, or fleet start on a workstation")
 }
 
 const reinstallHint = "to repair the service, run fleet install or the bundle again; the machine keeps its ID"
@@ -197,7 +197,7 @@ func startService(ctx context.Context, d agentpath.Dirs) error {
 	}
 	hint := "run " + removeLatch + " on the machine; then, " + reinstallHint
 	if len(argv) > 2 && argv[0] == "sudo" && argv[1] == "-n" {
-		hint = "run on the machine: sudo " + removeLatch + " && sudo " + command.Quote(argv[2:]...)
+		hint = "run this on the machine: sudo " + removeLatch + " && sudo " + command.Quote(argv[2:]...)
 	}
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
@@ -230,7 +230,7 @@ func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
 			return nil
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil {
-			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd does not answer: %w", err).WithHint(reinstallHint)
+			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd is not responding: %w", err).WithHint(reinstallHint)
 		}
 		select {
 		case <-ctx.Done():

@@ -51,7 +51,7 @@ type overseeOptions struct {
 func overseeCommand() *command.Command {
 	var opts overseeOptions
 	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Positional: []*string{&opts.artifact}, Hidden: true,
-		Summary: "wait until a new version has checked in, and return to the old one if it does not",
+		Summary: "wait for a new version to check in, and roll back if it does not",
 		Flags: command.Flags{command.Duration(&opts.within, "within", trialWithin, "how `LONG` to wait"),
 			command.Int(&opts.process, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

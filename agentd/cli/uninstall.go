@@ -61,14 +61,14 @@ func (opts *uninstallOptions) lostWorkArg() string {
 func uninstallCommand() *command.Command {
 	var opts uninstallOptions
 	return &command.Command{Name: "uninstall", Summary: "remove the agent, its service and its files from this machine",
-		Help: `The command refuses if the machine has workspaces or running sessions. With
---accept-lost-work, it deletes the workspaces with everything in them, as fleet
+		Help: `The command fails if the machine has workspaces or running sessions. With
+--accept-lost-work, it deletes the workspaces and their contents, as fleet
 uninstall does.
 
-A machine cannot delete its record at the plane. Run fleet delete afterwards.
+A machine cannot delete its own record at the plane. Run fleet delete afterwards.
 
-The command can run as an order. The agent then reports the end of the order first,
-and is removed after that.`,
+The command can run as an order. In that case, the agent reports the order's result
+before it is removed.`,
 		Flags: append(command.JSONFlags(false), opts.lostWorkFlag()), Run: inInstallation(opts.uninstall)}
 }
 
@@ -84,7 +84,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 	action, words := "uninstall", "uninstalled"
 	asOrder := orderUnreported(d, c.Getenv(sessionEnv))
 	if asOrder {
-		action, words = "check-uninstall", "the agent will be uninstalled when this order has ended"
+		action, words = "check-uninstall", "the agent will be uninstalled when this order finishes"
 		if err := removeLeftovers(d); err != nil { // later, nobody would hear that the removal has failed
 			return err
 		}
@@ -97,7 +97,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 		c.Stdout.Println(words)
 		noteTeamLogins(c, authorizedkeys.Path(account.Current(ctx).Home))
 		if machine != "" && !asOrder { // the sender of an order deletes the machine
-			c.Notef("unless this disk is a copy of a machine that still runs, delete the machine at the plane from your own computer: fleet delete %s", machine)
+			c.Notef("unless this disk is a copy of a machine that is still running, delete the machine at the plane from your workstation: fleet delete %s", machine)
 		}
 		return nil
 	})
@@ -171,6 +171,6 @@ func (readOnlyJournal) Replace([]byte) error { return errors.ErrUnsupported }
 func noteTeamLogins(c *command.Call, file string) {
 	content, _ := artifact.ReadFile(file, maxKeyFile) // most machines have no such keys
 	if _, names := signerfile.WithoutTeamLogins(string(content), nil); len(names) > 0 {
-		c.Notef("warning: %s keeps the keys of %s; to remove them, delete the block of the fleet team there", file, strings.Join(names, ", "))
+		c.Notef("warning: %s still contains the keys of %s; to remove them, delete the fleet team block from that file", file, strings.Join(names, ", "))
 	}
 }

@@ -26,22 +26,22 @@ type updateOptions struct {
 func updateCommand() *command.Command {
 	var opts updateOptions
 	return &command.Command{Name: "update", Args: "BUNDLE", Min: 1, Max: 1, Summary: "update the agent from a file on this machine",
-		Help: `BUNDLE is a file from fleet artifact bundle, or the manifest (.json) of an artifact.
+		Help: `BUNDLE is a file from fleet artifact bundle, or an artifact's manifest (.json).
 The artifact must be signed with a key that this machine already trusts. The command
-does not run the script in a bundle, and changes neither the plane nor any signers.
+does not run the bundle's script, and does not change the plane or any signers.
 
-The agent tries the new version first. If the new version does not check in, the
-machine returns to the previous one. An older bundle installs the older version. The
-command refuses a bundle that lacks a plugin of this machine, or has an older version of it.
+If the new version does not check in, the machine rolls back to the previous one. An older
+bundle installs the older version. The command rejects a bundle if one of this machine's
+plugins is missing from it or has an older version there.
 
-While sessions run, the update is deferred (exit code 8). The command can run as an
-order: its own session does not count.`,
+While sessions are running, the update is deferred (exit code 8). The command can run as an
+order; its own session does not count.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signedBy, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
-			command.Bool(&opts.noDowngrade, "no-downgrade", "refuse a version that is older than the one that runs"),
+			command.Bool(&opts.noDowngrade, "no-downgrade", "reject a version that is older than the running one"),
 			command.Strings(&opts.losses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
 			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
-			command.Duration(&opts.stayUp, "stay-up", 0, "return to the previous version unless the new one keeps running for `D`")),
+			command.Duration(&opts.stayUp, "stay-up", 0, "roll back unless the new version keeps running for `D`")),
 		Run: inInstallation(opts.run)}
 }
 
@@ -138,7 +138,7 @@ func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 		_, err := maintainFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSigners(), "switch", filepath.Join(dir, artifact.ManifestFile))
 		return err
 	}
-	waiting := func() { e.Notef("waiting for an install for this account to end") }
+	waiting := func() { e.Notef("waiting for another install for this account to finish") }
 	if err := e.lock.lend(ctx, switchVersion, waiting); err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func ReadDocument(r io.Reader) (*wire.Credential, error) {
 	}
 	var doc wire.Credential
 	if json.Unmarshal(b, &doc) != nil {
-		return nil, fault.Usagef("the credential document is not JSON or is cut short")
+		return nil, fault.Usagef("the credential document is truncated or is not JSON")
 	}
 	if err := checkDocument(&doc); err != nil {
 		return nil, fault.Usagef("cannot use the credential document: %s", err)
@@ -128,7 +128,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 		case old.Machine != c.Machine && proven && plane != nil && plane.URL != doc.Plane.URL:
 			return "", fault.New(fault.Refused, "credential_lives",
 				"this machine is already admitted as %s at another plane, %s", old.Machine, plane.URL).
-				WithHint("delete the machine at that plane first, or give --replace")
+				WithHint("delete the machine at that plane first, or use --replace")
 		}
 	}
 	defer s.reload()
@@ -167,7 +167,7 @@ func (s *Store) Readable() error {
 		return nil
 	}
 	return fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", s.blocked).
-		WithHint("make the file readable, or give --replace to install the new credential anyway")
+		WithHint("make the file readable, or use --replace to install the new credential anyway")
 }
 
 func newest(loaded [slots]*Credential) *Credential {

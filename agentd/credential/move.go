@@ -114,7 +114,7 @@ const maxFailures = 6
 
 // These errors reject a signed statement before its URL or roots are tested.
 var (
-	errNoSigners = errors.New("this machine has no signers, so it accepts no statements")
+	errNoSigners = errors.New("this machine has no signers, so it cannot accept signed statements")
 	errOther     = errors.New("the statement is for another plane")
 	errSignature = errors.New("its signature is malformed")
 	errOlder     = errors.New("the statement is not newer than this machine's configuration")

@@ -154,7 +154,7 @@ func (s *Store) reload() (lost *Credential) {
 		for _, i := range []slot{next, previous, lasting} {
 			o := loaded[i]
 			if o != nil && (o.Machine != c.Machine || i == next && o.Generation <= c.Generation || i != next && o.Generation > c.Generation) {
-				damaged[i], loaded[i] = names[i]+": its machine ID or generation contradicts the file "+CurrentFile, nil
+				damaged[i], loaded[i] = names[i]+": its machine ID or generation does not match the file "+CurrentFile, nil
 			}
 		}
 	}

@@ -29,7 +29,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{Address: r.Address, Signing: r.SigningKey})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot seal the address for orders: %w", err)
+		return nil, fmt.Errorf("cannot encrypt the machine's encryption key for transfer: %w", err)
 	}
 	own := secret.New("fm_")
 	first := credential.Credential{Machine: file.Machine, Generation: 1, Secret: file.Credential}
@@ -48,7 +48,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 			return nil, err
 		}
 		if tries == 0 {
-			r.Notice("%s; trying again for %v", failure, joinWithin)
+			r.Notice("%s; retrying for %v", failure, joinWithin)
 		}
 		err := pauses.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -72,12 +72,12 @@ func finalRefusal(failure error, file *join.Admission) error {
 	switch {
 	case r.Code == wire.CodeBehind:
 		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).
-			WithHint("each machine needs its own file from fleet admit; if you do not know the machine that used this one, run: fleet delete %s", file.Machine)
+			WithHint("each machine needs its own file from fleet admit; if you do not recognize the machine that used this one, run: fleet delete %s", file.Machine)
 	case r.Code == wire.CodeRevoked:
-		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).WithHint("write a new file with fleet admit")
+		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).WithHint("create a new admission file with fleet admit")
 	case r.Code == wire.CodeUnauthorized:
 		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
-			WithHint("the file was to expire at %s; fleet show %s shows its state", file.ExpiresAt.Local().Format(time.DateTime), file.Machine)
+			WithHint("the file's expiry time is %s; run fleet show %s to see its state", file.ExpiresAt.Local().Format(time.DateTime), file.Machine)
 	case r.Status == http.StatusConflict:
 		return fault.New(fault.Refused, "admission_refused", "the plane has another machine record for this installation, so it cannot join as %s", file.Name).
 			WithHint("delete that record; if this machine is a copy of that one, build the disk image without the agent's data directory")

@@ -64,7 +64,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 	if r.Address != (order.Address{}) {
 		sealed, err := code.SealAddress(r.Address)
 		if err != nil {
-			return Approved{}, fmt.Errorf("cannot seal the address for orders: %w", err)
+			return Approved{}, fmt.Errorf("cannot encrypt the machine's encryption key for transfer: %w", err)
 		}
 		request.SealedAddress = sealed
 	}
@@ -89,7 +89,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 	}
 	approved.Signer, err = code.OpenSigner(got.SealedSigner)
 	if err != nil {
-		r.Notice("the key that the plane sent as the approver's does not become a signer: %s", err)
+		r.Notice("not adding the approver's key, as sent by the plane, to the signers: %s", err)
 	}
 	return approved, nil
 }

@@ -119,7 +119,7 @@ func (c Copy) await(ctx context.Context, asking secret.Text, r join.Request) (go
 		case <-time.After(time.Duration(min(max(got.PollS, 1), 60)) * time.Second):
 		}
 	}
-	return got, fault.New(fault.NeedPerson, "not_approved", "nobody has approved the machine yet")
+	return got, fault.New(fault.NeedPerson, "not_approved", "the machine has not been approved yet")
 }
 
 // claim stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.

@@ -112,15 +112,15 @@ func addFact(facts map[string]string, line string) error {
 	case !found || wire.CheckName(key) != nil:
 		return errors.New(`is not K=V with a key of letters, digits, ".", "_" and "-"`)
 	case wire.IsBuiltInFact(key):
-		return fmt.Errorf("sets %s, which agentd finds by itself", key)
+		return fmt.Errorf("sets %s, which agentd detects itself", key)
 	case utf8.RuneCountInString(value) > wire.MaxFactValue:
 		return fmt.Errorf("has a value of more than %d characters", wire.MaxFactValue)
 	case !utf8.ValidString(value) || strings.ContainsFunc(value, func(c rune) bool { return !strconv.IsPrint(c) }):
-		return errors.New("has a value that is not printable text in UTF-8")
+		return errors.New("has a value that is not printable UTF-8 text")
 	case value == "":
 		delete(facts, key)
 	case !known && len(facts) == wire.MaxCustomFacts:
-		return fmt.Errorf("is beyond the limit of %d facts", wire.MaxCustomFacts)
+		return fmt.Errorf("exceeds the limit of %d facts", wire.MaxCustomFacts)
 	default:
 		facts[key] = value
 	}

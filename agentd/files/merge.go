@@ -20,7 +20,7 @@ const (
 )
 
 // errOvertaken means that another writer has changed the file first.
-var errOvertaken = errors.New("another writer has changed the file")
+var errOvertaken = errors.New("another writer changed the file")
 
 // merge adds the members of the received JSON object to the object in the existing file. If a key
 // exists already, merge replaces its value.

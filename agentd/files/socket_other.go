@@ -14,7 +14,7 @@ func (f *Files) Socket(p string) (at string, release func(), err error) {
 		return "", nil, err
 	}
 	if f.Confined() {
-		return "", nil, wire.Refuse(wire.CodeForbidden, "on this system, a workspace token does not allow forwarding to sockets")
+		return "", nil, wire.Refuse(wire.CodeForbidden, "on this system, a workspace token cannot be used to forward to sockets")
 	}
 	return at, func() {}, nil
 }

@@ -48,7 +48,7 @@ func list(dir string) ([]file, error) {
 
 func whySkipped(dir, name string) string {
 	if textfile.IsBackup(name) {
-		return "its name is that of a backup or of a disabled file"
+		return "its name marks it as a backup or a disabled file"
 	}
 	info, err := os.Stat(filepath.Join(dir, name))
 	switch {

@@ -201,7 +201,7 @@ func (k *Keeper) adopt(files []file, others []Check) (checks []Check) {
 	k.results, k.problem = map[string]wire.HealthCheck{}, ""
 	for _, f := range files {
 		if f.skipped == "" && len(checks) == maxChecks {
-			f.skipped = fmt.Sprintf("only the first %d checks run", maxChecks)
+			f.skipped = fmt.Sprintf("only the first %d checks are run", maxChecks)
 			k.problem = "there are too many health checks; " + f.skipped
 		}
 		if f.skipped != "" {
@@ -223,7 +223,7 @@ func (k *Keeper) adopt(files []file, others []Check) (checks []Check) {
 
 // turn runs one check within its time limit.
 func (k *Keeper) turn(ctx context.Context, c Check) Outcome {
-	stuck := Outcome{State: wire.HealthUnknown, Reason: "it has passed its time limit, and cannot be ended"}
+	stuck := Outcome{State: wire.HealthUnknown, Reason: "it timed out and cannot be killed"}
 	if ctx.Err() != nil || k.setRunning(c.Name, true) {
 		return stuck
 	}
@@ -336,7 +336,7 @@ func (k *Keeper) Blockers() (blockers []wire.Blocker) {
 	}
 	for _, result := range k.Results() {
 		if result.State == wire.HealthStopped {
-			warn("the health check "+result.Name+" is stopped, because the key that wrote it has ended", result.Reason)
+			warn("the health check "+result.Name+" is stopped because its author's key is no longer valid", result.Reason)
 		}
 	}
 	k.mu.Lock()

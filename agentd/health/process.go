@@ -63,13 +63,13 @@ func Execute(ctx context.Context, in shim.Check, path, dir string, env []string,
 	states := []string{wire.HealthOK, wire.HealthWarning, wire.HealthCritical, wire.HealthUnknown}
 	switch {
 	case ctx.Err() != nil:
-		o.Reason = fmt.Sprintf("it took longer than %v", max(timeLimit, time.Since(began).Round(timeLimit)))
+		o.Reason = fmt.Sprintf("it timed out after %v", max(timeLimit, time.Since(began).Round(timeLimit)))
 	case exit.Signal != "":
-		o.Reason = "it ended with signal: " + unix.SignalNum("SIG"+exit.Signal).String()
+		o.Reason = "it was terminated by signal: " + unix.SignalNum("SIG"+exit.Signal).String()
 	case exit.Code >= 0 && exit.Code < len(states):
 		o.State = states[exit.Code]
 	default:
-		o.Reason = fmt.Sprintf("it ended with exit status %d", exit.Code)
+		o.Reason = fmt.Sprintf("it exited with status %d", exit.Code)
 	}
 	return o
 }

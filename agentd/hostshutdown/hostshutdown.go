@@ -157,7 +157,7 @@ func (m machine) read(name string) string {
 }
 
 // tooSlow takes the place of the output of a program that has not ended within askTimeout.
-const tooSlow = "(no answer in time)"
+const tooSlow = "(timed out)"
 
 // output returns what a program prints, or tooSlow. It ignores the exit code, because systemctl fails in every state but one.
 func output(argv ...string) string {

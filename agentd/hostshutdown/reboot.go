@@ -24,7 +24,7 @@ func rebootProgram() (string, error) {
 			return path, nil
 		}
 	}
-	return "", errors.New("this machine has no program reboot")
+	return "", errors.New("the reboot command was not found on this machine")
 }
 
 // CanReboot returns an error unless this account is root, or may run reboot(8) with sudo and without a password.

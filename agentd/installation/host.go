@@ -115,7 +115,7 @@ func Adopt(data string) error {
 		return fault.New(fault.Refused, "two_installations", "this host already has its own installation, in %s", own)
 	}
 	if slices.ContainsFunc(s, func(c agentpath.Candidate) bool { return c.Data == data && c.Elsewhere }) {
-		return fault.New(fault.Refused, "other_host", "the agent in %s runs on another host", data)
+		return fault.New(fault.Refused, "other_host", "the agent in %s is running on another host", data)
 	}
 	return Claim(data)
 }

@@ -39,23 +39,23 @@ func Main(stdin io.Reader, stderr io.Writer, session string) int {
 	defer stop()
 	m, err := prepare(stdin, session)
 	if err != nil {
-		fmt.Fprintf(stderr, "cannot hold the meeting: %s\n", err)
+		fmt.Fprintf(stderr, "cannot open the relayed connection: %s\n", err)
 		return 1
 	}
 	m.log = stderr
 	end := m.hold(ctx)
-	fmt.Fprintf(stderr, "the meeting has ended: %s\n", end.why)
+	fmt.Fprintf(stderr, "the relayed connection was closed: %s\n", end.why)
 	return end.exit
 }
 
 func prepare(stdin io.Reader, session string) (*meeting, error) {
 	var plan wire.MeetingPlan
 	if json.NewDecoder(io.LimitReader(stdin, maxPlan)).Decode(&plan) != nil || !wire.IsSessionID(session) {
-		return nil, errors.New("only agentd can start a meeting")
+		return nil, errors.New("only agentd can open a relayed connection")
 	}
 	guest, _, _, _, err := ssh.ParseAuthorizedKey([]byte(plan.Key))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the person's key: %w", err)
+		return nil, fmt.Errorf("cannot read the user's key: %w", err)
 	}
 	hostKey, err := certifiedHostKey(plan)
 	if err != nil {
@@ -103,13 +103,13 @@ func (h *host) dial(ctx context.Context, name string) (net.Conn, error) {
 func (h *host) objection() *ending {
 	keys, err := signers.List(h.plan.Data)
 	if signer, found := signerfile.Find(keys, h.plan.Signer); err == nil && (!found || signer.Kind() != wire.SignerFull) {
-		return &ending{wire.ExitMeetingUntrusted, "the key that asked for it was removed or narrowed"}
+		return &ending{wire.ExitMeetingUntrusted, "the key that requested it was removed or restricted"}
 	}
 	if stopfile.Stop(agentpath.Dirs{Data: h.plan.Data, Runtime: h.plan.Runtime}).Present() {
-		return &ending{wire.ExitMeetingStopped, "a person has stopped the agent"}
+		return &ending{wire.ExitMeetingStopped, "a user stopped the agent"}
 	}
 	if _, err := os.Lstat(filepath.Join(h.plan.Data, agentpath.NoMeetingsFile)); err == nil {
-		return &ending{wire.ExitMeetingStopped, "a person has turned meetings off"}
+		return &ending{wire.ExitMeetingStopped, "a user turned off relayed connections"}
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (m *meeting) hold(ctx context.Context) *ending {
 	if e, isEnding := errors.AsType[*ending](context.Cause(ctx)); isEnding {
 		return e
 	}
-	return &ending{0, "it got a signal"}
+	return &ending{0, "it received a signal"}
 }
 
 // watch returns why the meeting must end.
@@ -84,10 +84,10 @@ func (m *meeting) watch(ctx context.Context) error {
 		}
 		// Only the wall clock counts the time in which the machine sleeps, and only the other one cannot be set back.
 		if max(time.Since(began), time.Since(began.Round(0))) >= m.life {
-			return &ending{0, "it has reached its time limit"}
+			return &ending{0, "it reached its time limit"}
 		}
 		if m.unusedFor() >= wire.MeetingIdle {
-			return &ending{0, "nobody uses it"}
+			return &ending{0, "it was idle"}
 		}
 		if !backoff.Sleep(ctx, lookEvery) {
 			return ctx.Err()

@@ -57,7 +57,7 @@ func serverConfig(hostKey ssh.Signer, guest ssh.PublicKey) *ssh.ServerConfig {
 		MaxAuthTries:  1,
 		PublicKeyCallback: func(_ ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 			if !bytes.Equal(key.Marshal(), guest.Marshal()) {
-				return nil, errors.New("the key is not that of the meeting")
+				return nil, errors.New("the key does not match the one that requested the relayed connection")
 			}
 			return nil, nil
 		},
@@ -162,14 +162,14 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 	}
 	if request.ChannelType() != streamLocal || ssh.Unmarshal(request.ExtraData(), &to) != nil ||
 		to.Socket != agentpath.AgentSocket && to.Socket != agentpath.MintSocket {
-		request.Reject(ssh.Prohibited, "a meeting reaches only the agent")
+		request.Reject(ssh.Prohibited, "a relayed connection can only reach the agent")
 		return
 	}
 	dialing, cancel := context.WithTimeout(ctx, dialWithin)
 	agent, err := s.dial(dialing, to.Socket)
 	cancel()
 	if err != nil {
-		request.Reject(ssh.ConnectionFailed, "the agent does not answer")
+		request.Reject(ssh.ConnectionFailed, "the agent is not responding")
 		return
 	}
 	defer agent.Close()

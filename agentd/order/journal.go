@@ -130,7 +130,7 @@ func Open(f File) (_ *Journal, created bool, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		write = f.Create
 	} else if !errors.Is(err, errDamaged) {
-		return nil, false, fmt.Errorf("cannot read the journal of orders: %w", err)
+		return nil, false, fmt.Errorf("cannot read the order journal: %w", err)
 	}
 	key, err := order.NewKey()
 	if err != nil {
@@ -147,12 +147,12 @@ func Open(f File) (_ *Journal, created bool, err error) {
 		return j, false, err
 	}
 	if err != nil {
-		return nil, false, fmt.Errorf("cannot create the journal of orders: %w", err)
+		return nil, false, fmt.Errorf("cannot create the order journal: %w", err)
 	}
 	return j, true, nil
 }
 
-var errDamaged = errors.New("the journal of orders is damaged")
+var errDamaged = errors.New("the order journal is damaged")
 
 // read fills the journal from the content of the file. Its errors do not quote the content, which includes the
 // private key.
@@ -163,7 +163,7 @@ func (j *Journal) read(b []byte) error {
 		return errDamaged
 	}
 	if d.Schema != journalSchema && d.Schema != "" {
-		return errors.New("a newer version of agentd wrote the journal of orders")
+		return errors.New("the order journal was written by a newer version of agentd")
 	}
 	if d.Key == "" || d.Recipient == "" {
 		return errDamaged
@@ -227,7 +227,7 @@ func (j *Journal) saveWith(write func([]byte) error) error {
 	j.unsaved = true
 	content := j.encode()
 	if err := write(content); err != nil {
-		return fmt.Errorf("cannot write the journal of orders: %w", err)
+		return fmt.Errorf("cannot write the order journal: %w", err)
 	}
 	j.unsaved = false
 	j.stored = sha256.Sum256(content)

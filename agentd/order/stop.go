@@ -19,7 +19,7 @@ type pendingStop struct {
 }
 
 // errStopped ends the preparation of an order that a person has stopped.
-var errStopped = errors.New("a person has stopped the order")
+var errStopped = errors.New("a user stopped the order")
 
 // takeStops verifies the stops of an offer, and carries out as many as it can.
 func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {

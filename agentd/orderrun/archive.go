@@ -58,7 +58,7 @@ func (s *archiveSource) unpackInto(ctx context.Context, dir string) error {
 	case errors.Is(err, depot.ErrUnreachable):
 		return err
 	case err != nil:
-		s.say("downloading the whole version, because its patch cannot be used: %v", err)
+		s.say("downloading the full version because the patch cannot be used: %v", err)
 	}
 	return s.unpackWhole(ctx, offer, dir)
 }
@@ -162,7 +162,7 @@ func (s *archiveSource) applyPatch(ctx context.Context, first *depot.Offer) (*os
 	return os.Open(result.path)
 }
 
-var errOtherArchive = errors.New("the result is not the archive that the order names")
+var errOtherArchive = errors.New("the patched archive does not match the one in the order")
 
 // archiveCopy writes the order's archive to a file. Only finish reports an error of the disk, so that a copy cannot fail
 // the download that it accompanies.

@@ -77,7 +77,7 @@ func (h *host) keepEntry() error {
 func (c *conductor) verifier() (step string, name wire.Exact) {
 	switch {
 	case c.undoing() && c.checks != nil && c.checks.Previous != nil:
-		return wire.PhaseUndoVerify, "the check of the previous version"
+		return wire.PhaseUndoVerify, "the previous version's health check"
 	case c.undoing() && c.checks != nil, c.phases.Verify == nil:
 		return "", ""
 	case c.undoing():
@@ -101,8 +101,8 @@ func (c *conductor) tryCheck(ctx context.Context) (warning string, err error) {
 		return "", disturbed
 	}
 	if err != nil {
-		return "", fmt.Errorf("the verification has failed after it had passed: %w", err)
+		return "", fmt.Errorf("verification passed at first, then failed: %w", err)
 	}
-	c.machine.say("warning: %s fails without the order's files, so the machine keeps no check", c.phases.Verify.Name)
+	c.machine.say("warning: %s fails without the order's files, so the machine will not keep it as a health check", c.phases.Verify.Name)
 	return wire.WarningCheckNotKept, nil
 }

@@ -41,7 +41,7 @@ type fencedFetch struct {
 
 var (
 	// errOutside does not tell what exists behind a symlink.
-	errOutside    = errors.New("there is no such file below the directories of --allow-fetch")
+	errOutside    = errors.New("no such file in the directories allowed by --allow-fetch")
 	errAgentFiles = errors.New("a limited key may not fetch from the agent's directory")
 	errSpecial    = errors.New("it is neither a regular file nor a directory")
 )

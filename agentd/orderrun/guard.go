@@ -45,10 +45,10 @@ func inspect(dir string) error {
 		}
 		name := path[len(dir)+1:]
 		if e.Type()&fs.ModeSymlink != 0 && leadsOutside(root, name) {
-			return fmt.Errorf("a limited key may not bring the link %q, which leads outside its files", name)
+			return fmt.Errorf("a limited key may not send the link %q, which points outside the order's files", name)
 		}
 		if name == e.Name() && loadsItself(root, name) {
-			return fmt.Errorf("a limited key may not bring %q, which an interpreter could load from the working directory; put it into a directory", name)
+			return fmt.Errorf("a limited key may not send %q, which an interpreter could load from the working directory; move it to a subdirectory", name)
 		}
 		return nil
 	})

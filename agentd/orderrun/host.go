@@ -99,7 +99,7 @@ func (h *host) prepare(ctx context.Context) error {
 		}
 		// The change may install the interpreter of its verification. The undo must work without the change.
 		if _, err := h.command(step); err != nil && step != wire.PhaseVerify {
-			return fmt.Errorf("a script cannot start: %w", err)
+			return fmt.Errorf("cannot start a script: %w", err)
 		}
 		path := h.scriptPath(step)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, s.content, 0o700)); err != nil {
@@ -109,14 +109,14 @@ func (h *host) prepare(ctx context.Context) error {
 	if h.plan.hasFiles() {
 		h.save(state{Phase: wire.PhaseDownload}) // only for the report
 		if err := h.bring(ctx); err != nil {
-			return fmt.Errorf("its files have not arrived: %w", err)
+			return fmt.Errorf("its files were not received: %w", err)
 		}
 	}
 	if h.plan.Phases == nil {
 		return nil
 	}
 	if err := h.keepEntry(); err != nil {
-		return fmt.Errorf("its check cannot be stored: %w", err)
+		return fmt.Errorf("its health check cannot be stored: %w", err)
 	}
 	if err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
 		return fmt.Errorf("its script cannot be stored: %w", err)

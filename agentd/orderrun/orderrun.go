@@ -206,7 +206,7 @@ func (h *host) stopOnInterrupt() (release func()) {
 // runCommand runs the command of an order without phases.
 func (h *host) runCommand() int {
 	if err := errors.Join(shim.BeginCommand(h.Dir), os.Remove(filepath.Join(h.Dir, shim.CarryFile))); err != nil {
-		h.say("the command has not run, because its start cannot be recorded: %v", err)
+		h.say("the command was not run because its start could not be recorded: %v", err)
 		return ExitNotRun
 	}
 	if stops := h.stops(); len(stops) > 0 {

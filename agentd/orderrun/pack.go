@@ -32,7 +32,7 @@ func fits(dir string, size int64) error {
 // whether the archive has all files.
 func (h *host) fetch(code string) (complete bool) {
 	if code == wire.OrderStopped {
-		h.say("no files are fetched, because the order was cancelled")
+		h.say("no files were fetched because the order was cancelled")
 		return false
 	}
 	return pack(h.Dir, &h.plan, h.Stderr)

@@ -113,7 +113,7 @@ func (c *conductor) runPhase() {
 
 func (c *conductor) undoing() bool { return wire.PhaseRank(c.Phase) >= wire.PhaseRank(wire.PhaseUndo) }
 
-var errStopped = errors.New("a person has stopped the order")
+var errStopped = errors.New("a user stopped the order")
 
 // untilStopped returns the context of the current phase. The first request to stop ends the phases before the undo, and
 // the second one ends the others.
@@ -174,7 +174,7 @@ func (c *conductor) download(ctx context.Context) {
 		defer cancel()
 	}
 	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
-		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired during its download"))
+		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
 	} else if err != nil {
 		c.notRun(ctx, "", err)
 	} else if c.phases != nil {
@@ -196,7 +196,7 @@ func (c *conductor) mayBegin(ctx context.Context) bool {
 	case expired:
 		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
 	case c.machine.keyEnded(ctx):
-		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the key that wrote or signed it has ended"))
+		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the key that wrote or signed it is no longer valid"))
 	}
 	return c.result == nil
 }
@@ -213,7 +213,7 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 		c.result.Exit = wire.ExitCutOff
 		c.result.Code = c.machine.stops()[0]
 	}
-	c.machine.say("the command has not run, because %v", why)
+	c.machine.say("the command was not run because %v", why)
 }
 
 // outlast waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
@@ -252,7 +252,7 @@ func (c *conductor) script(ctx context.Context) {
 			return
 		}
 		if err := c.noteStart(); err != nil {
-			c.notRun(ctx, "", fmt.Errorf("its start cannot be recorded: %w", err))
+			c.notRun(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
 			return
 		}
 		r = c.machine.run(ctx, wire.PhaseScript, c.timeout)
@@ -278,7 +278,7 @@ func (c *conductor) undo(ctx context.Context) {
 			c.fail(ctx, c.Exit, errStopped)
 			return
 		case c.Starts == maxStarts:
-			c.fail(ctx, c.Exit, fmt.Errorf("the undo was cut off %d times", maxStarts))
+			c.fail(ctx, c.Exit, fmt.Errorf("the undo was interrupted %d times", maxStarts))
 			return
 		}
 		c.machine.say("undoing the change")
@@ -305,11 +305,11 @@ func interrupted(r shim.Result) bool {
 func stepError(what string, r shim.Result) error {
 	switch {
 	case r.Code == wire.OrderTimedOut:
-		return fmt.Errorf("%s has reached its time limit", what)
+		return fmt.Errorf("%s reached its time limit", what)
 	case r.Code != "":
-		return fmt.Errorf("%s was cut off (%s)", what, r.Code)
+		return fmt.Errorf("%s was interrupted (%s)", what, r.Code)
 	}
-	return fmt.Errorf("%s has exited with %d", what, r.Exit)
+	return fmt.Errorf("%s exited with %d", what, r.Exit)
 }
 
 // afterChange goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
@@ -342,11 +342,11 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 	}
 	c.machine.say("%v", why)
 	if c.Phase == wire.PhaseUndoVerify {
-		c.end(wire.OrderUndoFailed, "the undo has run, but its verification has failed, so the machine may be in any state")
+		c.end(wire.OrderUndoFailed, "the undo ran but failed verification, so the machine's state is unknown")
 		return
 	}
 	if c.undoing() {
-		c.end(wire.OrderUndoFailed, "the undo has failed, so the machine may be in any state")
+		c.end(wire.OrderUndoFailed, "the undo failed, so the machine's state is unknown")
 		return
 	}
 	c.Failed = c.Phase
@@ -356,9 +356,9 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 	case c.phases.Undo != nil:
 		c.enter(wire.PhaseUndo)
 	case stopped:
-		c.end(c.machine.stops()[0], "the order has no undo, so the change stays")
+		c.end(c.machine.stops()[0], "the order has no undo script, so the change remains in place")
 	default:
-		c.end(wire.OrderUnverified, "the order has no undo, so the change stays")
+		c.end(wire.OrderUnverified, "the order has no undo script, so the change remains in place")
 	}
 }
 

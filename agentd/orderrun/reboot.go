@@ -11,7 +11,7 @@ const inhibitedWithin = shutdownWithin - 5*time.Minute
 
 func (c *conductor) awaitBoot(ctx context.Context) {
 	if c.Boot != c.boot {
-		c.machine.say("the machine has booted")
+		c.machine.say("the machine rebooted")
 	} else if err := c.reboot(ctx); err != nil {
 		c.fail(ctx, exitUnverified, err)
 		return
@@ -34,7 +34,7 @@ func (c *conductor) reboot(ctx context.Context) error {
 	}
 	c.outlast(inTime, going)
 	if ctx.Err() != nil || going() {
-		return fmt.Errorf("the machine has not rebooted within %v", shutdownWithin)
+		return fmt.Errorf("the machine did not reboot within %v", shutdownWithin)
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func (c *conductor) requestReboot(ctx context.Context) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%d requests have caused no new boot", maxStarts)
+	return fmt.Errorf("the machine did not reboot after %d requests", maxStarts)
 }
 
 // awaitInhibitors returns when no program blocks a shutdown, or at the deadline. It reports whether one still does.
@@ -71,7 +71,7 @@ func (c *conductor) awaitInhibitors(ctx context.Context, deadline time.Time) (in
 			c.machine.say("rebooting after %v, although shutdowns are still blocked by %s", inhibitedWithin, holders)
 			return true, nil
 		case holders != named:
-			c.machine.say("the reboot waits, because shutdowns are blocked by %s", holders)
+			c.machine.say("waiting to reboot because shutdowns are blocked by %s", holders)
 			named = holders
 		}
 		if err := pause(ctx, shutdownEvery); err != nil {

@@ -26,11 +26,11 @@ const (
 )
 
 var (
-	errSlept      = errors.New("the machine has slept")
-	errUnreached  = errors.New("the machine has not reached the plane")
-	errNotPassed  = errors.New("the verification has not passed")
-	errSoakFailed = errors.New("the verification has failed")
-	errBooted     = errors.New("the machine has booted")
+	errSlept      = errors.New("the machine was suspended")
+	errUnreached  = errors.New("the machine did not reach the plane")
+	errNotPassed  = errors.New("verification did not pass")
+	errSoakFailed = errors.New("verification failed")
+	errBooted     = errors.New("the machine rebooted")
 )
 
 // causeOf returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
@@ -52,10 +52,10 @@ func (c *conductor) verify(ctx context.Context) {
 		c.Boot = c.boot
 		c.Boots++
 		c.keep()
-		c.machine.say("the machine has booted, so the verification begins again")
+		c.machine.say("the machine rebooted; restarting verification")
 	}
 	if c.Boots >= maxBoots {
-		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during the verification", errBooted, c.Boots))
+		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errBooted, c.Boots))
 		return
 	}
 	c.machine.slept()
@@ -66,18 +66,18 @@ func (c *conductor) verify(ctx context.Context) {
 	}
 	switch {
 	case errors.Is(err, errSlept):
-		c.machine.say("the machine has slept, so the verification begins again")
+		c.machine.say("the machine was suspended; restarting verification")
 	case err != nil && c.outlast(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
 	case errors.Is(err, errUnreached) && c.checks != nil: // the plane can cause this, so it must not end a version (R53)
 		c.fail(ctx, wire.ExitPlaneUnreached, err)
 	case err != nil:
 		c.fail(ctx, exitUnverified, err)
 	case c.undoing():
-		c.end(wire.OrderUndone, "the change is undone")
+		c.end(wire.OrderUndone, "the change was undone")
 	default:
 		ofDepot := c.depotWarning(ctx)
 		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
-		c.machine.say("the change is verified")
+		c.machine.say("the change was verified")
 	}
 }
 
@@ -91,7 +91,7 @@ func (c *conductor) depotWarning(ctx context.Context) string {
 		return ""
 	}
 	if try.Err() != nil {
-		err = fmt.Errorf("the depot has not answered within %v", depotWithin)
+		err = fmt.Errorf("the depot did not respond within %v", depotWithin)
 	}
 	c.machine.say("warning: %v", err)
 	return wire.WarningDepotUnreachable
@@ -124,7 +124,7 @@ func (c *conductor) awaitEndOfBoot(ctx context.Context) {
 	defer cancel()
 	for c.machine.booting() {
 		if err := pause(ctx, bootEvery); errors.Is(err, context.DeadlineExceeded) {
-			c.machine.say("the boot has not finished within %v, so the verification begins without it", c.within()/2)
+			c.machine.say("boot did not finish within %v; starting verification anyway", c.within()/2)
 			return
 		} else if err != nil {
 			return

@@ -55,6 +55,6 @@ func archiveWithoutFiles() ([]byte, error) {
 	var archive bytes.Buffer
 	packer := filearchive.NewPacker(&archive)
 	packer.Failed = func(error) {}
-	err := errors.Join(packer.Fail(errors.New("the order has ended before its files were packed; see its output")), packer.Close())
+	err := errors.Join(packer.Fail(errors.New("the order finished before its files were packed; see its output")), packer.Close())
 	return archive.Bytes(), err
 }

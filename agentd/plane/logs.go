@@ -23,7 +23,7 @@ func (c *Client) UploadLog(ctx context.Context, cred credential.Credential, requ
 		return err
 	}
 	if receipt.Machine != cred.Machine {
-		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
+		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
 	return nil
 }

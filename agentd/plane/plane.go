@@ -185,7 +185,7 @@ func (c *Client) Check(ctx context.Context, cred credential.Credential, mark wir
 // machine. A malformed interval, request or `Mark` field is merely cleared, because the machine can work without it.
 func checkAnswer(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
-		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
+		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
 	for _, v := range []*float64{&a.IntervalS, &a.MinGapS, &a.TestFloorS} {
 		if math.IsNaN(*v) || *v < 0 || *v > 30*24*3600 {
@@ -219,7 +219,7 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 		return err
 	}
 	if answer.Machine != cred.Machine || answer.Generation != req.Generation {
-		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine or another generation of its credential"}
+		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine or another credential generation"}
 	}
 	if req.Join != nil && !answer.Joined {
 		return ErrNotJoined
@@ -242,7 +242,7 @@ func (c *Client) Material(ctx context.Context, cred credential.Credential, kind 
 	case err != nil:
 		return nil, 0, err
 	case m.Kind != kind || m.Version != version:
-		return nil, 0, &Refusal{Status: http.StatusOK, Message: "the answer does not contain the requested material"}
+		return nil, 0, &Refusal{Status: http.StatusOK, Message: "the response does not contain the requested shared settings"}
 	}
 	return m, 0, nil
 }
@@ -258,7 +258,7 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 		return nil, err
 	}
 	if answer.Machine != cred.Machine {
-		return nil, &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
+		return nil, &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
 	return &answer, nil
 }
@@ -352,7 +352,7 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 	}
 	if len(b) > limit {
 		c.Close()
-		return response{}, &Refusal{Status: resp.StatusCode, Message: "the answer is too long"}
+		return response{}, &Refusal{Status: resp.StatusCode, Message: "the response is too long"}
 	}
 	return response{resp.StatusCode, resp.Header, b}, nil
 }
@@ -363,7 +363,7 @@ func (r response) decode(into any) error {
 		return refusal(r.status, r.header, r.body)
 	}
 	if err := json.Unmarshal(r.body, into); err != nil {
-		return &Refusal{Status: r.status, Message: "the answer is not from the plane: it is not the expected JSON"}
+		return &Refusal{Status: r.status, Message: "the response is not from the plane: it is not the expected JSON"}
 	}
 	return nil
 }
@@ -371,11 +371,11 @@ func (r response) decode(into any) error {
 // refusal returns the Refusal for an answer with an error status. It accepts an error code only if the HTTP
 // status matches that code.
 func refusal(status int, header http.Header, body []byte) *Refusal {
-	r := &Refusal{Status: status, Message: "the plane answered with status " + strconv.Itoa(status)}
+	r := &Refusal{Status: status, Message: "the plane responded with status " + strconv.Itoa(status)}
 	r.RetryAfter = retryafter.Of(header, maxRetryAfter)
 	var doc wire.Error
 	if json.Unmarshal(body, &doc) != nil || doc.Error.Code == "" {
-		r.Message = fmt.Sprintf("the answer with status %d is not from the plane; a captive portal or a proxy may have sent it", status)
+		r.Message = fmt.Sprintf("the response with status %d is not from the plane; a captive portal or a proxy may have sent it", status)
 		if status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests {
 			r.Code = wire.CodeBusy
 		}
@@ -437,7 +437,7 @@ func (c *Client) networkError(err error) error {
 	case errors.As(err, &errno):
 		text = fmt.Sprintf("cannot reach %s: %s", who, errno)
 	case errors.As(err, &timeout) && timeout.Timeout():
-		text = who + " did not answer in time"
+		text = who + " did not respond in time"
 	}
 	return failed(text, err)
 }

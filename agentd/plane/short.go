@@ -15,7 +15,7 @@ import (
 const fullAfterFailure = 10
 
 // errSendFull means that the plane needs the full check.
-var errSendFull = errors.New("the plane asks for the full check")
+var errSendFull = errors.New("the plane requested a full check-in")
 
 // shortForm decides which checks are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
 // the plane compares the digest itself.

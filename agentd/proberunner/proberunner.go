@@ -205,7 +205,7 @@ func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Hos
 		doc.Probes = append(doc.Probes, p)
 	}
 	if len(doc.Probes) == 0 {
-		return doc, errors.New("there is no probe plugin in the directory of the executable")
+		return doc, errors.New("no probe plugin found in the executable's directory")
 	}
 	return doc, nil
 }

@@ -67,5 +67,5 @@ func (f *failures) blockers() []wire.Blocker {
 	detail := strings.Join(reasons, "; ")
 	detail = strings.ToValidUTF8(detail[:min(len(detail), maxFailureDetail)], "")
 	return []wire.Blocker{{Code: codeProbeFailed, Severity: severity, Detail: detail,
-		Remedy: "repair or remove the probe, and then run fleet probe MACHINE; orders start in the meantime"}}
+		Remedy: "repair or remove the probe, then run fleet probe MACHINE; orders can still start in the meantime"}}
 }

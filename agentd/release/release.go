@@ -41,12 +41,12 @@ const (
 
 // Errors of Keeper.Reserve.
 var (
-	ErrCurrent    = errors.New("the machine has this version")
-	ErrOlder      = errors.New("the machine has a later version")
-	ErrEntryOlder = errors.New("the machine has a later entry")
-	ErrAhead      = errors.New("the version is from the future")
+	ErrCurrent    = errors.New("the machine already has this version")
+	ErrOlder      = errors.New("the machine has a newer version")
+	ErrEntryOlder = errors.New("the machine has a newer per-machine file")
+	ErrAhead      = errors.New("the version is dated in the future")
 	ErrFull       = errors.New("the machine has too many releases")
-	ErrBusy       = errors.New("another order of the release has not ended")
+	ErrBusy       = errors.New("another order for this release is still in progress")
 )
 
 // ErrDamaged means that the file is lost, so the machine accepts any version.
@@ -218,7 +218,7 @@ func (k *Keeper) Record(name string, check *Check) error {
 	k.unsaved = true // so that Settle removes what a failure leaves
 	if check != nil && !attempt.Removes() {
 		if err := k.storeCheck(attempt.Session, check); err != nil {
-			return fmt.Errorf("cannot store the check of a release: %w", err)
+			return fmt.Errorf("cannot store the release's health check: %w", err)
 		}
 		attempt.Checked = true
 		attempt.Bound = check.Author() != ""

@@ -187,5 +187,5 @@ func (s *Set) Take(ctx context.Context, id string) (net.Conn, error) {
 		case <-time.After(takeTimeout):
 		}
 	}
-	return nil, wire.Refuse(wire.CodeNotFound, "the incoming connection of the reverse forward is no longer waiting on the machine")
+	return nil, wire.Refuse(wire.CodeNotFound, "the incoming connection for the reverse forward is no longer pending on the machine")
 }

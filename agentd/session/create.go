@@ -296,7 +296,7 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 	case err == io.EOF:
 		return errors.New("session host exited before it was ready")
 	default:
-		return fmt.Errorf("session host does not answer: %w", err)
+		return fmt.Errorf("session host is not responding: %w", err)
 	}
 }
 

@@ -109,7 +109,7 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 		}
 		return m.cutOff(ctx, r, wire.OrderKilled, name)
 	case shim.Unfinished(m.dirOf(id)):
-		return fmt.Errorf("%w: an order with phases takes only the signals that end it", ErrBadSignal)
+		return fmt.Errorf("%w: a multi-phase order only accepts signals that terminate it", ErrBadSignal)
 	}
 	return m.sendSignal(ctx, r, name)
 }

@@ -37,7 +37,7 @@ func (m *Manager) meetingFor(ctx context.Context, o Order) (*Meeting, error) {
 	}
 	r, err := m.load(id)
 	if err != nil || !r.holdsMeeting() || m.Finished(id) {
-		return nil, &RequestError{"the meeting has ended"}
+		return nil, &RequestError{"the relayed connection was closed"}
 	}
 	return r.Meeting, nil
 }

@@ -36,7 +36,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	}
 	switch {
 	case req.Shell && len(req.Argv) > 0:
-		return bad("a request cannot both give argv and ask for the login shell")
+		return bad("a request cannot specify both argv and the login shell")
 	case req.Shell:
 	case len(req.Argv) == 0 || req.Argv[0] == "":
 		return bad("argv is empty")

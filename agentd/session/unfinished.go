@@ -124,8 +124,8 @@ func (m *Manager) keepGoing(id string) {
 }
 
 var (
-	errNotNow   = errors.New("no session can continue now")
-	errHopeless = errors.New("the session's carrier keeps ending, or its files are damaged")
+	errNotNow   = errors.New("sessions cannot be resumed right now")
+	errHopeless = errors.New("the process that runs the order keeps exiting, or the session's files are damaged")
 )
 
 func (m *Manager) continueOnce(id string, continued int) error {

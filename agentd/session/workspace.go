@@ -49,7 +49,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 			continue // the session was just removed, or is not created yet
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot tell in which workspace session %s runs: %w", id, err)
+			return nil, fmt.Errorf("cannot determine the workspace of session %s: %w", id, err)
 		}
 		n[r.Workspace]++
 	}

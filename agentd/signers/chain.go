@@ -49,7 +49,7 @@ func storeStaged(data string, staged *teamlist.Staged) error {
 		return nil
 	}
 	if err := reserve.WriteFile(filepath.Join(data, agentpath.TeamStagedFile), staged.Format()); err != nil {
-		return fmt.Errorf("cannot store the team's lists: %w", err)
+		return fmt.Errorf("cannot store the team's member lists: %w", err)
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("cannot store the team's lists: %w", err)
+		return fmt.Errorf("cannot store the team's member lists: %w", err)
 	}
 	if before != nil && inForce != nil && before.Head.Digest != inForce.Head.Digest {
 		os.Remove(filepath.Join(data, agentpath.TeamStagedFile)) // a file that stays grants nothing

@@ -78,7 +78,7 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 		got, err = teamlist.Receive(before, nil, last, inForce)
 	}
 	if err != nil {
-		return fmt.Errorf("the machine refuses the list, because %w", err)
+		return fmt.Errorf("the machine rejected the member list because %w", err)
 	}
 	if got.IsStep {
 		return storeStaged(data, got.Staged)
@@ -158,7 +158,7 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 		}
 	}
 	if !fullRemains {
-		return added, nil, errors.Join(append(failures, errors.New("no key was removed, because no full signer would remain"))...)
+		return added, nil, errors.Join(append(failures, errors.New("no key was removed, because no signer with full access would remain"))...)
 	}
 	if len(unwanted) == 0 {
 		return added, nil, errors.Join(failures...)

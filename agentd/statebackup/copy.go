@@ -78,7 +78,7 @@ func readOriginal(file string) (*version, error) {
 		return nil, err
 	}
 	if after, err := os.Stat(file); err != nil || !os.SameFile(info, after) {
-		return nil, fmt.Errorf("%s was replaced while it was read", file)
+		return nil, fmt.Errorf("%s was replaced while it was being read", file)
 	}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		v.Inode = sys.Ino

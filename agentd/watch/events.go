@@ -22,7 +22,7 @@ const (
 
 // errReplaced is returned to a reader that was disconnected, usually because another reader has
 // replaced it.
-var errReplaced = errors.New("this connection no longer gets the events of the watch")
+var errReplaced = errors.New("this connection no longer receives events from the watch")
 
 // events is the queue between a watch and its reader. It holds encoded events, whose numbers start at 1. The
 // append method waits for the reader when the queue is full, so no event is dropped before it was sent.

@@ -55,7 +55,7 @@ func nameScanError(err error, path string) error {
 		return &wire.Refusal{Code: wire.CodeWatchLimit, Msg: fmt.Sprintf("cannot watch %s: too many open files (on this system, a watch keeps every file open)", path),
 			Hint: "raise the limit on open files (kern.maxfilesperproc on darwin), or watch fewer files, for example with --shallow"}
 	case errors.Is(err, fs.ErrPermission):
-		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account has no permission to read %s", path),
+		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path),
 			Hint: macprivacy.FileHint(runtime.GOOS, err, path)}
 	}
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
@@ -82,7 +82,7 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 			}
 		case ev, ok := <-l.changes:
 			if !ok {
-				return errors.New("the system ended the watch")
+				return errors.New("the operating system stopped the watch")
 			}
 			err = l.process(ev)
 		case failed := <-l.notify.Errors:
@@ -92,7 +92,7 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 			if errors.Is(failed, fsnotify.ErrEventOverflow) {
 				err = overflow{wire.OverflowKernel}
 			} else if err = nameScanError(failed, l.target.Path); failed == nil {
-				return errors.New("the system ended the watch")
+				return errors.New("the operating system stopped the watch")
 			}
 		}
 	}

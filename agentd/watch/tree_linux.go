@@ -415,7 +415,7 @@ func watchError(err error, path string) error {
 			return limitReached(path, "instances")
 		}
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
-		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account has no permission to read %s", path)}
+		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path)}
 	}
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }

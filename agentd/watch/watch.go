@@ -329,7 +329,7 @@ func (t *Target) checkPath() error {
 	case named == nil:
 		return goneError(t)
 	case !os.SameFile(named, opened):
-		return wire.Refuse(wire.CodeWatchGone, "%s leads to another directory than at the start of the watch", t.Path).
+		return wire.Refuse(wire.CodeWatchGone, "%s points to a different directory than when the watch started", t.Path).
 			WithHint("start the watch again")
 	}
 	return nil

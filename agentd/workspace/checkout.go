@@ -159,7 +159,7 @@ func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) e
 		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
 	case err != nil || withoutUser(origin) != withoutUser(p.URL):
 		return wire.Refuse(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, withoutUser(origin), p.URL).
-			WithHint("to keep the new origin, repeat your fleet workspace create with it in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
+			WithHint("to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
 				printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
 	}
 	return nil

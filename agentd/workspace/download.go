@@ -51,7 +51,7 @@ func accessHint(url, tail string) string {
 	case strings.Contains(tail, sshUnknownHost):
 		return "to see and confirm the server's host key, run: fleet exec -t -A MACHINE -- " + printable.Shell("git", "ls-remote", url, "HEAD")
 	case strings.Contains(tail, sshRefusedKey):
-		return "with -A, git uses the keys of your ssh-agent, which ssh-add -l lists"
+		return "with -A, git uses the keys in your ssh-agent; list them with ssh-add -l"
 	}
 	return ""
 }
@@ -102,7 +102,7 @@ func (g *git) addHostKeys(ctx context.Context, url string) bool {
 	if errors.Join(err, f.Close()) != nil {
 		return false
 	}
-	g.notef("copied the host key of %s from your known_hosts to the machine's", host)
+	g.notef("copied the host key of %s from your known_hosts file to the machine", host)
 	return true
 }
 

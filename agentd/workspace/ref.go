@@ -47,7 +47,7 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	if err != nil || g.r.Base == "" {
 		return err
 	}
-	g.notef("%s: %s exists already, so it does not start at %s", p.URL, p.Branch, g.r.Base)
+	g.notef("%s: %s already exists, so it was not created from %s", p.URL, p.Branch, g.r.Base)
 	if p.Dir == "" { // further repositories need the base only for a new branch
 		_, err = g.resolveBase(ctx, dir)
 	}
@@ -81,7 +81,7 @@ func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, curre
 func (g *git) resolveBase(ctx context.Context, dir string) (string, error) {
 	commit, err := g.resolve(ctx, dir, g.r.Base)
 	if err == nil && commit == "" {
-		err = fmt.Errorf("the base %s is not a branch, a tag or a commit there", g.r.Base)
+		err = fmt.Errorf("the base %s is not a branch, tag or commit in that repository", g.r.Base)
 	}
 	return commit, err
 }

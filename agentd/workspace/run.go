@@ -213,15 +213,15 @@ const notFoundStatus = 127
 func scriptFailure(what, workspace string, err error, tail string) *wire.Refusal {
 	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, quoted(tail))
 	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
-		return failure.WithHint(`a script does not read your shell's profile, which adds ~/.local/bin or nvm to PATH; for such a tool, write in the script: "$SHELL" -lic 'TOOL ARGUMENTS'`)
+		return failure.WithHint(`scripts do not read your shell profile, which is what adds ~/.local/bin or nvm to PATH; to run such a tool from the script, use: "$SHELL" -lic 'TOOL ARGUMENTS'`)
 	}
 	return failure
 }
 
 // withRepairHint adds the ways around a prepare script that fails, because no command with -w can repair it.
 func (r *record) withRepairHint(failure *wire.Refusal) *wire.Refusal {
-	hint := "to replace the script, repeat fleet workspace create with another --prepare; " +
-		"to enter without the script, run: fleet shell MACHINE --dir " + printable.Shell(r.Path)
+	hint := "to replace the script, run fleet workspace create again with a different --prepare; " +
+		"to open a shell without running it, run: fleet shell MACHINE --dir " + printable.Shell(r.Path)
 	if failure.Hint != "" {
 		hint = failure.Hint + "; " + hint
 	}

@@ -220,7 +220,7 @@ func (g *git) checkWorktreesInside(ctx context.Context, dir string) error {
 	paths, err := g.linkedWorktrees(ctx, dir)
 	for _, path := range paths {
 		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.r.Path)+"/") {
-			return fmt.Errorf("the worktree %s needs this repository", path)
+			return fmt.Errorf("the worktree %s depends on this repository", path)
 		}
 	}
 	return err

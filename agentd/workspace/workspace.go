@@ -296,7 +296,7 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 	r := *stored
 	r.Repos = m.followOrigins(ctx, stored, wanted.Repos)
 	if !wanted.same(&r) {
-		return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with other repositories or directories, or another base", r.Name).
+		return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with different repositories or directories, or a different base", r.Name).
 			WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
 	}
 	r.takeScripts(wanted)

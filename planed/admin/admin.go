@@ -261,7 +261,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 }
 
 // ErrNotRunning is returned by Dial if no plane answers on the socket.
-var ErrNotRunning = errors.New("no plane is running")
+var ErrNotRunning = errors.New("the plane is not running")
 
 // Client talks to a running plane.
 type Client struct{ http *http.Client }
@@ -396,7 +396,7 @@ func (c *Client) copy(ctx context.Context, path string, w io.Writer) error {
 	}
 	defer resp.Body.Close()
 	if _, err = io.Copy(w, resp.Body); err != nil {
-		return fmt.Errorf("the connection ended before the copy was complete: %w", err)
+		return fmt.Errorf("the connection closed before the copy was complete: %w", err)
 	}
 	return nil
 }

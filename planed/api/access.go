@@ -37,7 +37,7 @@ var limitedRoutes = map[string]string{
 }
 
 var errLimited = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden,
-	Message: "your key is limited, and may not do this", Hint: "fleet team status shows what the key may do"}}
+	Message: "your key is limited and does not allow this operation", Hint: "run fleet team status to see what the key allows"}}
 
 // withinLimits reports whether the caller is not limited, or has a key that may use the route.
 func withinLimits(rt *Route, p store.Principal) bool {
@@ -53,7 +53,7 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 	case len(req.Keys) == 0 || len(req.Keys) > store.MaxKeys:
 		return bad(`"keys" must have 1 to %d elements`, store.MaxKeys)
 	case limited && !a.Member.OthersHave(wire.FeatureAccess): // it would take the person for a member
-		return bad("a replica of the plane is too old for limited persons")
+		return bad("one of the plane's replicas is too old to support limited users")
 	}
 	change := store.PersonChange{Role: req.Role}
 	for _, k := range req.Keys {
@@ -62,7 +62,7 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 			return err
 		}
 		if !limited && (k.View || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
-			return bad(`"until", "view", "releases" and "machines" need the role limited`)
+			return bad(`"until", "view", "releases" and "machines" require the limited role`)
 		}
 		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
 			return bad(`"until" is out of range`)

@@ -294,7 +294,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 // charge takes credit for changes from a person's quota.
 func (a *API) charge(changes int, from []account) error {
 	if wait := a.quota.take(changes, a.Store.CountMachines(), from); wait > 0 {
-		return &limitedError{wait, "this login session, key, token or person has made too many changes"}
+		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key, token or user"}
 	}
 	return nil
 }
@@ -359,10 +359,10 @@ func decodeLenient(body []byte, v any) error {
 
 func decode(d *json.Decoder, v any) error {
 	if err := d.Decode(v); err != nil {
-		return bad("cannot decode the body of the request: %s", jsonWords(err))
+		return bad("cannot decode the request body: %s", jsonWords(err))
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return bad("the body of the request has extra data after the document")
+		return bad("the request body has extra data after the document")
 	}
 	return nil
 }
@@ -370,7 +370,7 @@ func decode(d *json.Decoder, v any) error {
 // jsonWords shortens a JSON decoding error.
 func jsonWords(err error) string {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return "it ends early"
+		return "it is truncated"
 	}
 	return strings.TrimPrefix(err.Error(), "json: ")
 }

@@ -24,7 +24,7 @@ func checkBatch(s *wire.BatchSubmission) error {
 	numbers := []int{s.Size, s.Round, s.Pacing.Canary, s.Pacing.Parallel, s.Pacing.MaxFailed}
 	switch {
 	case !wire.IsOrderID(s.ID):
-		return bad("%.64q is not the ID of a batch", s.ID)
+		return bad("%.64q is not a batch ID", s.ID)
 	case s.Submitter != "" && wire.CheckName(s.Submitter) != nil:
 		return bad("submitter: %s", wire.ErrName)
 	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatch:
@@ -50,7 +50,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	}
 	now := a.Now()
 	if s.About != nil && s.About.Release != nil && s.About.Release.Time().After(now.Add(wire.MaxOrderAhead)) {
-		return bad("the version was signed at %s, but the plane's clock says %s", wire.Time{Time: s.About.Release.Time()}, wire.Time{Time: now})
+		return bad("the version was signed at %s, but the time on the plane is %s", wire.Time{Time: s.About.Release.Time()}, wire.Time{Time: now})
 	}
 	for i := range s.Orders {
 		if err := checkSubmission(&s.Orders[i], now); err != nil {
@@ -119,7 +119,7 @@ func (a *API) batches(c *call) error {
 		return bad("%s", err)
 	}
 	if f.ID != "" && !wire.IsOrderID(f.ID) {
-		return bad("%.64q is not the ID of a batch", f.ID)
+		return bad("%.64q is not a batch ID", f.ID)
 	}
 	all, err := a.Store.Batches(c.ctx(), f, c.by())
 	return c.answerOr(wire.Batches{Schema: wire.SchemaBatches, Batches: all}, err)
@@ -157,7 +157,7 @@ func (c *call) batchPath() (submitter, id string, err error) {
 		return "", "", bad("submitter: %s", err)
 	}
 	if !wire.IsOrderID(id) {
-		return "", "", bad("%.64q is not the ID of a batch", id)
+		return "", "", bad("%.64q is not a batch ID", id)
 	}
 	return submitter, id, nil
 }
@@ -196,11 +196,11 @@ func checkStop(s wire.SealedStop) error {
 	case !wire.IsMachineID(s.Machine):
 		return bad("%.64q is not a machine ID", s.Machine)
 	case !wire.IsOrderID(s.Order):
-		return bad("%.64q is not the ID of an order", s.Order)
+		return bad("%.64q is not an order ID", s.Order)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedStop:
-		return bad("the encrypted stop has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedStop)
+		return bad("the encrypted stop request is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedStop)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 	}
 	unpaid := max(0, len(req.Machines)-price(c.body))
 	if wait := a.quota.take(unpaid, a.Store.CountMachines(), accounts(c.with, c.who)); wait > 0 {
-		return &limitedError{wait, "this login session, key or person has made too many changes"}
+		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
 	// Run only one bulk deletion at a time, to leave room for checks in the store's queue.
 	leave, err := a.slots.enter(c.ctx(), []share{{wire.PathDeletions, 1}})

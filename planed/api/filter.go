@@ -63,7 +63,7 @@ func (f *filter) parsePage(limit, after string) (err error) {
 		return nil
 	}
 	if f.match != "" {
-		return errors.New(`"match" does not work with "limit" or "after"`)
+		return errors.New(`cannot use "match" with "limit" or "after"`)
 	}
 	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPage {
 		return fmt.Errorf("limit must be from 1 to %d", wire.MaxPage)

@@ -20,7 +20,7 @@ func (a *API) enrollImage(c *call) error {
 		return err
 	}
 	if len(req.Sealed) == 0 || len(req.Sealed) > wire.MaxSealedRequest {
-		return bad("sealed must have from 1 to %d bytes", wire.MaxSealedRequest)
+		return bad("sealed must be 1 to %d bytes long", wire.MaxSealedRequest)
 	}
 	installation, err := digest("installation_digest", req.InstallationDigest)
 	if err != nil {

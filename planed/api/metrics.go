@@ -49,7 +49,7 @@ var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, w
 func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration, now func() time.Time) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	checks := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "fleet_checks_total", Help: "Checks, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
+		Name: "fleet_checks_total", Help: "Check-ins, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
 	for s, name := range map[machinecred.Standing]string{
 		machinecred.Unknown: "unauthorized", machinecred.Current: "current", machinecred.Next: "next",
 		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred",
@@ -57,7 +57,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 		m.checks[s] = checks.WithLabelValues(name)
 	}
 	m.checkFailed = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "fleet_checks_failed_total", Help: "Checks that failed because of an error in the plane."})
+		Name: "fleet_checks_failed_total", Help: "Check-ins that failed because of an error in the plane."})
 	rotations := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_rotations_total", Help: "Credential rotations: generations that were staged, and generations that were confirmed by their first use."}, []string{"step"})
 	m.staged, m.confirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
@@ -80,14 +80,14 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 		m.refusals.WithLabelValues(code)
 	}
 	skew := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "fleet_clock_skew_seconds", Help: "Difference between the clocks of machines and the plane, at each accepted check.",
+		Name: "fleet_clock_skew_seconds", Help: "Clock difference between a machine and the plane, at each accepted check-in.",
 		Buckets: []float64{0.1, 1, 10, 60, 600, 3600, 86400, 30 * 86400, 365 * 86400}}, []string{"way"})
 	m.ahead, m.behind = skew.WithLabelValues("ahead"), skew.WithLabelValues("behind")
 	orders := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_orders_total", Help: "Orders that were submitted and claimed, and the states that machines reported."}, []string{"event"})
 	m.orders = orderCounters{vec: orders, submitted: orders.WithLabelValues("submitted"), claimed: orders.WithLabelValues("claimed")}
 	m.orders.stops = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "fleet_order_stops_total", Help: "Requests to end a running order that the plane has accepted for a machine."})
+		Name: "fleet_order_stops_total", Help: "Accepted requests to stop a running order on a machine."})
 	m.orders.emptyClaims = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_order_empty_claims_total", Help: "Claims that got neither an order nor a stop, for example because a batch held the order back."})
 	m.registry.MustRegister(m.orders.stops, m.orders.emptyClaims)
@@ -131,7 +131,7 @@ var statGauges = []struct {
 			}
 			return 0
 		}},
-	{prometheus.NewDesc("fleet_store_flush_age_seconds", "Time since the store last wrote check timestamps to its file.", nil, nil),
+	{prometheus.NewDesc("fleet_store_flush_age_seconds", "Time since the store last wrote check-in timestamps to its file.", nil, nil),
 		func(s store.Stats, now time.Time) float64 {
 			if s.LastFlush.IsZero() {
 				return 0
@@ -168,8 +168,8 @@ type openOrders struct{ store store.Store }
 
 var (
 	openOrdersDesc = prometheus.NewDesc("fleet_orders",
-		"Orders that wait for their machines, and orders that machines have claimed and not finished.", []string{"state"}, nil)
-	orderBytesDesc = prometheus.NewDesc("fleet_order_bytes", "Size of the encrypted texts of all unfinished orders.", nil, nil)
+		"Orders waiting for their machines, and orders that machines have claimed but not finished.", []string{"state"}, nil)
+	orderBytesDesc = prometheus.NewDesc("fleet_order_bytes", "Total encrypted size of all unfinished orders.", nil, nil)
 )
 
 func (*openOrders) Describe(ch chan<- *prometheus.Desc) { ch <- openOrdersDesc; ch <- orderBytesDesc }
@@ -189,7 +189,7 @@ type pending struct {
 }
 
 var pendingDesc = prometheus.NewDesc("fleet_rotations_pending",
-	"Machines that were asked to rotate and have not done so yet (requested), machines with a staged generation (staged), and machines in either state that keep sending checks but do not finish the rotation (stuck).",
+	"Machines that were asked to rotate and have not done so yet (requested), machines with a staged generation (staged), and machines in either state that keep checking in but do not finish the rotation (stuck).",
 	[]string{"state"}, nil)
 
 func (*pending) Describe(ch chan<- *prometheus.Desc) { ch <- pendingDesc }
@@ -218,7 +218,7 @@ type steps struct {
 
 var (
 	stepDesc = prometheus.NewDesc("fleet_rotation_step",
-		"1 for the current step of the rotation of a material, 0 for the others. The step is idle if no rotation is running.", []string{"kind", "step"}, nil)
+		"1 for the current step of a shared setting's rotation, 0 for the others. The step is idle if no rotation is running.", []string{"kind", "step"}, nil)
 	stepAgeDesc = prometheus.NewDesc("fleet_rotation_step_age_seconds",
 		"Time since the current step of the rotation began, or 0 if no rotation is running.", []string{"kind"}, nil)
 	ageDesc = prometheus.NewDesc("fleet_rotation_age_seconds",

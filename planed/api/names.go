@@ -99,7 +99,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	}
 	number, err := strconv.ParseInt(above, 10, 64)
 	if above != "" && (err != nil || !req.Signers) {
-		return bad(`"list_above" must be a number, and needs "signers"`)
+		return bad(`"list_above" must be a number and requires "signers"`)
 	}
 	return a.stream(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
 		for _, word := range req.Words {

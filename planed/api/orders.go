@@ -31,25 +31,25 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	case !wire.IsMachineID(s.Machine):
 		return bad("%.64q is not a machine ID", s.Machine)
 	case !wire.IsOrderID(s.ID):
-		return bad("%.64q is not the ID of an order", s.ID)
+		return bad("%.64q is not an order ID", s.ID)
 	case !isDigest(s.Content), s.Replaces != "" && !isDigest(s.Replaces), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
 		return bad(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
-		return bad("the encrypted order has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
+		return bad("the encrypted order is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
 	case !s.Basis.Fits():
-		return bad("the basis of the order is too long")
+		return bad("the order's "basis" is too long")
 	case s.Window.Check() != nil:
 		return bad(`"window" must have the form 02:00-04:00`)
 	case s.Meeting && !s.Repair:
-		return bad(`"meeting" needs "repair"`)
+		return bad(`"meeting" requires "repair"`)
 	case s.Repair && (s.Alone || s.InTurn):
-		return bad("an order that repairs cannot wait for other orders")
+		return bad("a repair order cannot wait for other orders")
 	case !s.NotBefore.IsZero() && (s.NotBefore.Unix() < 0 || !s.NotBefore.Before(s.ExpiresAt.Time)):
 		return bad(`"not_before" must be between 1970 and the expiry of the order`)
 	case !now.Before(s.ExpiresAt.Time):
-		return bad("the order has expired: it is valid until %s, and the plane's clock says %s", s.ExpiresAt, wire.Time{Time: now})
+		return bad("the order has expired: it was valid until %s, and the time on the plane is %s", s.ExpiresAt, wire.Time{Time: now})
 	case s.ExpiresAt.Sub(now) > wire.MaxOrderLife+time.Hour: // allow an extra hour in case the submitter's clock is fast
 		return bad("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLife/(24*time.Hour)))
 	}
@@ -153,15 +153,15 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	switch f.State {
 	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
 	default:
-		return f, fmt.Errorf("%.64q is not a state that an order can have", f.State)
+		return f, fmt.Errorf("%.64q is not a valid order state", f.State)
 	}
 	switch {
 	case f.Machine != "" && !wire.IsMachineID(f.Machine):
 		return f, fmt.Errorf("%.64q is not a machine ID", f.Machine)
 	case f.ID != "" && !wire.IsOrderID(f.ID):
-		return f, fmt.Errorf("%.64q is not the ID of an order", f.ID)
+		return f, fmt.Errorf("%.64q is not an order ID", f.ID)
 	case f.Batch != "" && !wire.IsOrderID(f.Batch):
-		return f, fmt.Errorf("%.64q is not the ID of a batch", f.Batch)
+		return f, fmt.Errorf("%.64q is not a batch ID", f.Batch)
 	case failed != "" && failed != "true" && failed != "false":
 		return f, errors.New(`"failed" must be true or false`)
 	case unresolved != "" && unresolved != "true" && unresolved != "false":
@@ -214,7 +214,7 @@ func (c *call) orderPath() (machine, id string, err error) {
 		return "", "", bad("%.64q is not a machine ID", machine)
 	}
 	if !wire.IsOrderID(id) {
-		return "", "", bad("%.64q is not the ID of an order", id)
+		return "", "", bad("%.64q is not an order ID", id)
 	}
 	return machine, id, nil
 }
@@ -264,9 +264,9 @@ func (a *API) cancelOrder(c *call) error {
 func (a *API) dismissOrders(c *call, d wire.Dismissal) error {
 	switch {
 	case d.All && d.Submitter+d.Batch != "":
-		return bad(`"all" excludes "submitter" and "batch"`)
+		return bad(`cannot use "all" with "submitter" or "batch"`)
 	case !d.All && (wire.CheckName(d.Submitter) != nil || !wire.IsOrderID(d.Batch)):
-		return bad(`without "all", "submitter" must name a person and "batch" a batch`)
+		return bad(`without "all", "submitter" must be a user name and "batch" a batch ID`)
 	case d.Machine != "" && !wire.IsMachineID(d.Machine):
 		return bad("%.64q is not a machine ID", d.Machine)
 	}
@@ -286,7 +286,7 @@ func refusedOrder(err error, machine, id string) error {
 	case errors.Is(err, order.ErrInBatch):
 		r.detail.Hint = "list the machine's orders with fleet order ls --machine " + machine + ", or choose another ID"
 	case errors.Is(err, order.ErrStarted):
-		r.detail.Hint = "end it with fleet order cancel --running " + machine + "/" + id + ", or find its session with fleet sessions " + machine + " and end it with fleet kill"
+		r.detail.Hint = "stop it with fleet order cancel --running " + machine + "/" + id + ", or find its session with fleet sessions " + machine + " and stop it with fleet kill"
 	case !errors.Is(err, order.ErrEnded):
 		return notFound(err, machine)
 	}
@@ -370,7 +370,7 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 	}
 	id := c.r.PathValue("id")
 	if !wire.IsOrderID(id) {
-		return bad("%.64q is not the ID of an order", id)
+		return bad("%.64q is not an order ID", id)
 	}
 	from := a.machineRequest(c)
 	did, err := a.Store.ReportOrder(c.ctx(), from, id, r)

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-var problemsDesc = prometheus.NewDesc("fleet_problems", "Machines, orders and other things that need attention, as in fleet overview.",
+var problemsDesc = prometheus.NewDesc("fleet_problems", "Machines, orders and other items that need attention, as in fleet overview.",
 	[]string{"kind", "severity"}, nil)
 
 // problemGauges is a Prometheus collector with one series for each row of alertkind.Kinds.

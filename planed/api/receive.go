@@ -121,7 +121,7 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 			c.complete = true
 			return nil
 		case err != nil:
-			return bad("the body of the request is incomplete")
+			return bad("the request body is incomplete")
 		}
 		if in == nil {
 			in = a.bodies.enter(c.w)

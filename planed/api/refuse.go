@@ -44,7 +44,7 @@ var (
 	errTouch        = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeTouchRequired,
 		Message: "this plane requires a touch of your security key to admit a machine",
 		Hint:    "create a key with ssh-keygen -t ed25519-sk, register it with fleet person key add, and load it into ssh-agent; the new key can admit machines one hour after you register it"}}
-	errTooLarge = &refusal{http.StatusRequestEntityTooLarge, wire.ErrorDetail{Code: wire.CodeTooLarge, Message: "the body of the request is too large"}}
+	errTooLarge = &refusal{http.StatusRequestEntityTooLarge, wire.ErrorDetail{Code: wire.CodeTooLarge, Message: "the request body is too large"}}
 	errShed     = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}}
 )
 
@@ -82,10 +82,10 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 			Hint: "invite another owner first: fleet person add NAME --role owner --out FILE"}
 	case errors.Is(err, store.ErrOwnsMachines):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "give the machines away with fleet transfer, or lock the person with fleet person lock"}
+			Hint: "transfer the machines with fleet transfer, or lock the user with fleet person lock"}
 	case errors.As(err, &others):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other person: fleet person key rm " + others.Owner + " " + others.Key}
+			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other user: fleet person key rm " + others.Owner + " " + others.Key}
 	case errors.Is(err, store.ErrKeyRemoved):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "create another key with ssh-keygen -t ed25519 -f ~/.ssh/id_fleet, and add --key ~/.ssh/id_fleet to the login"}
@@ -94,7 +94,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, store.ErrTooManyImages):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "retire old images with fleet image retire NAME"}
 	case errors.Is(err, store.ErrLocked):
-		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock"}
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the user with fleet person unlock"}
 	case errors.Is(err, login.ErrNoTouch):
 		return errTouch.status, errTouch.detail
 	case errors.Is(err, machine.ErrNoKind), errors.Is(err, naming.ErrTooManyLabels), errors.Is(err, machinecred.ErrNoDigest), errors.Is(err, login.ErrKey),
@@ -106,8 +106,8 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		if now := a.Now().Unix(); a.logged.Swap(now) != now { // log once a second at most: in an outage, every check fails
 			a.Log.Error("cannot write the store", "error", err.Error())
 		}
-		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane's store cannot write",
-			Hint: "run planed status on the host of the plane to see why"}
+		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane cannot write to its store",
+			Hint: "run planed status on the plane's host for details"}
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrLogsFull), errors.Is(err, login.ErrFull):
 		return http.StatusServiceUnavailable, detail(wire.CodeBusy)
 	case unavailable(err):
@@ -117,7 +117,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusForbidden, d
 	}
 	a.Log.Error("cannot answer a request", "error", err.Error())
-	return http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeInternal, Message: "the plane cannot answer this request"}
+	return http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeInternal, Message: "the plane cannot handle this request"}
 }
 
 func writeError(w http.ResponseWriter, status int, d wire.ErrorDetail) {

@@ -11,7 +11,7 @@ import (
 )
 
 var errCutOff = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
-	Message: "this replica of the plane cannot use its database", Hint: "run planed status on the host of the plane to see why"}}
+	Message: "this replica of the plane cannot use its database", Hint: "run planed status on the plane's host for details"}}
 
 // unavailable reports whether err means that the store could not answer. Such an error does not imply that
 // the request was invalid.

@@ -115,7 +115,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	person, k, err := a.Store.KeyOwner(c.ctx(), key)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		return nil, conflict("the statement is signed with the key %s, which is not the key of any person on this plane", key)
+		return nil, conflict("the statement is signed with the key %s, which does not belong to any user of this plane", key)
 	case err != nil:
 		return nil, err
 	case a.Now().Before(k.VouchesAt):

@@ -47,7 +47,7 @@ func useless(err error) bool {
 		errors.Is(err, login.ErrNoTouch) || errors.Is(err, errOthersKey)
 }
 
-var errOthersKey = errors.New("the key belongs to another person")
+var errOthersKey = errors.New("the key belongs to another user")
 
 // owned checks that the signing key belongs to the caller and is old enough to vouch for changes (see package
 // vouch). It also marks the nonce as used.

@@ -92,25 +92,25 @@ func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
 		return nil, errNoKey
 	}
 	if !IsServerBackup(file) {
-		return nil, fault.New(fault.Refused, "backup_unusable", "it is not the backup of a server").
+		return nil, fault.New(fault.Refused, "backup_unusable", "it is not a server backup").
 			WithHint("if planed backup wrote this file without --server, see: planed help restore")
 	}
 	a := new(Archive)
 	a.plain, a.size, err = age.DecryptReaderAt(file, size, identity)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, fault.New(fault.Refused, "other_recovery_key", "it was made for another recovery key").
-			WithHint("name the key that the server had at the time of the backup with --recovery-key")
+		return nil, fault.New(fault.Refused, "other_recovery_key", "it was encrypted for a different recovery key").
+			WithHint("use --recovery-key to specify the key that the server had when the backup was made")
 	}
 	var pin string
 	if err == nil {
 		pin, err = a.verify()
 	}
 	if err != nil {
-		return nil, fault.New(fault.Refused, "backup_altered", "it is cut short, damaged or forged: %w", err).WithHint("copy it again, or use another backup")
+		return nil, fault.New(fault.Refused, "backup_altered", "it is truncated, damaged or forged: %w", err).WithHint("copy it again, or use another backup")
 	}
 	if pin != key.Pin { // the message lacks the file's own pin, which a person would only copy
-		return nil, fault.New(fault.Refused, "other_root", "the plane with the pin %s has not signed it", key.Pin).
-			WithHint("if the plane has got a new root since, give that root's pin in --ca-pin")
+		return nil, fault.New(fault.Refused, "other_root", "it was not signed by the plane with the pin %s", key.Pin).
+			WithHint("if the plane's root certificate has been replaced since, pass the new root's pin with --ca-pin")
 	}
 	return a, nil
 }
@@ -130,7 +130,7 @@ func (a *Archive) verify() (pin string, err error) {
 	err = a.Each(func(name string, size int64, content io.Reader) (err error) {
 		switch {
 		case signed != nil:
-			err = errors.New("a file follows the signature")
+			err = errors.New("it contains an unexpected file after the signature")
 		case name == signatureFile && size <= maxSignature:
 			signed, err = io.ReadAll(content)
 		default:

@@ -105,7 +105,7 @@ type sparing struct {
 
 func (s sparing) Write(p []byte) (int, error) {
 	if free, err := s.dir.Free(s.dir.Path); err == nil && free-int64(len(p)) < spareBytes {
-		return 0, fmt.Errorf("it would leave less than %d MiB in %s: %w", spareBytes>>20, s.dir.Path, syscall.ENOSPC)
+		return 0, fmt.Errorf("it would leave less than %d MiB free in %s: %w", spareBytes>>20, s.dir.Path, syscall.ENOSPC)
 	}
 	return s.file.Write(p)
 }

@@ -37,7 +37,7 @@ func (k RecoveryKey) Text() secret.Text {
 	return secret.Of(fmt.Sprintf("# The recovery key for planed setup --restore. Keep it off the server.\n# ca-pin %s\n%s", k.Pin, k.Private.Reveal()))
 }
 
-var errNoKey = errors.New("it is not a recovery key, or is cut short")
+var errNoKey = errors.New("it is truncated or is not a recovery key")
 
 // ParseRecoveryKey ignores line breaks, which a password manager can change. Its errors never quote the input.
 func ParseRecoveryKey(text []byte) (k RecoveryKey, err error) {

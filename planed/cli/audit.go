@@ -31,9 +31,9 @@ func auditCommand() *command.Command {
 		Sub: []*command.Command{
 			{
 				Name: "export", Args: "FILE", Summary: "write all entries of the audit log to FILE", Min: 1, Max: 1,
-				Help: "FILE must not exist yet. It gets mode 0600 and one JSON entry per line, like the file written by\n" +
-					"serve --audit-sink. Its hash chain is verified. If the store is damaged, FILE gets the newest\n" +
-					"entries that form a valid chain.",
+				Help: "FILE must not exist yet. It is created with mode 0600 and contains one JSON entry per line, like\n" +
+					"the file written by serve --audit-sink. The hash chain is verified. If the store is damaged,\n" +
+					"the newest entries that form a valid chain are exported.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
 				Run: func(ctx context.Context, c *command.Call) error {
 					err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
@@ -47,14 +47,14 @@ func auditCommand() *command.Command {
 			},
 			{
 				Name: "prune", Summary: "remove old entries that were exported",
-				Help: `This removes the entries before --before, if --exported contains all of them with a valid
-hash chain. Use a file of planed audit export or of serve --audit-sink, and keep it.
+				Help: `This removes entries older than --before, provided that --exported contains all of them with a
+valid hash chain. Use a file written by planed audit export or serve --audit-sink, and keep it.
 
-The log records the removal, and the rest of the chain can still be verified. People who
-have not verified the removed entries need fleet audit verify --reset once, so ask them to
+The log records the removal, and the rest of the chain can still be verified. Users who have
+not verified the removed entries must run fleet audit verify --reset once, so ask them to
 run fleet audit verify first. Afterwards, planed 0.1.0-442 and older cannot open the store,
-and fleet of these versions cannot verify the log. The file of the store does not get
-smaller, but its free space is used again.`,
+and those versions of fleet cannot verify the log. The store's file does not shrink, but
+the freed space is reused.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
 					command.String(&prune.before, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
 					command.String(&prune.exported, "exported", "", "`FILE` to which the entries were exported")),
@@ -134,5 +134,5 @@ func parseBefore(s string) (seq uint64, want func(wire.AuditEntry) bool, err err
 	if at, err := parsetime.Parse(s, time.Local); err == nil { // as fleet audit prints it
 		return 0, func(e wire.AuditEntry) bool { return e.At.Before(at) }, nil
 	}
-	return 0, nil, fault.Usagef("--before must be an entry's number, a date such as 2026-01-31, or a time such as 2026-01-31T00:00:00Z, not %q", s)
+	return 0, nil, fault.Usagef("--before must be an entry number, a date such as 2026-01-31, or a time such as 2026-01-31T00:00:00Z, not %q", s)
 }

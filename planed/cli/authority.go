@@ -69,11 +69,11 @@ type renewOptions struct {
 func caCommand() *command.Command {
 	var renew renewOptions
 	return &command.Command{
-		Name: "ca", Summary: "manage the certificate authority of the plane",
+		Name: "ca", Summary: "manage the plane's certificate authority",
 		Sub: []*command.Command{
 			newRootCommand(),
 			{
-				Name: "show", Summary: "show the certificates of the authority and when to renew them",
+				Name: "show", Summary: "show the CA certificates and when to renew them",
 				Flags: append(command.JSONFlags(false), dataFlag()), Run: showAuthority,
 			},
 			{
@@ -81,13 +81,13 @@ func caCommand() *command.Command {
 				Help: "Certificates issued by the old intermediate stay valid until they expire. A running plane loads\n" +
 					"the new intermediate on SIGHUP, without a restart. --rehearse creates a new intermediate\n" +
 					"and a new root in memory, verifies certificates that they issue, and writes nothing.\n\n" +
-					"After a renewal, former roots do not verify the plane. If a machine may still depend on one,\n" +
-					"the command names it and changes nothing.",
+					"After a renewal, previous roots can no longer verify the plane. If any machine may still depend\n" +
+					"on one, the command lists the machine and changes nothing.",
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					command.String(&renew.rootKey, "root-key", "", "key of the root: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
-					command.String(&renew.intermediateKey, "intermediate-key", "", "keep the key of the intermediate in a hardware token, at the pkcs11: `URI`; the key is created if missing"),
+					command.String(&renew.rootKey, "root-key", "", "root key: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
+					command.String(&renew.intermediateKey, "intermediate-key", "", "keep the intermediate key in the hardware token at this pkcs11: `URI`; the key is created if missing"),
 					command.Bool(&renew.rehearse, "rehearse", "test the renewal and write nothing"),
-					command.Bool(&renew.force, "force", "renew even if this cuts off machines that have a former root"),
+					command.Bool(&renew.force, "force", "renew even if this cuts off machines that still use a previous root"),
 				),
 				Run: func(ctx context.Context, c *command.Call) error { return renewAuthority(ctx, c, renew) },
 			},
@@ -207,14 +207,14 @@ func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error
 	err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 		behind, err := m.BehindOnRoots(ctx)
 		if err != nil {
-			return fmt.Errorf("cannot find out which machines have a former root: %w", err)
+			return fmt.Errorf("cannot determine which machines still use a previous root: %w", err)
 		}
 		if behind.Count == 0 {
 			return nil
 		}
-		return fault.New(fault.Refused, "machines_behind", "a renewal cuts off machines that have a former root, and these have not confirmed the current one: %s", behind).
-			WithHint("wait until they are back, or delete them; fleet show says why one that is present does not move\n" +
-				"with --force, each of them that has a former root needs fleet install again")
+		return fault.New(fault.Refused, "machines_behind", "renewing would cut off machines that still use a previous root, and these machines have not confirmed the current one: %s", behind).
+			WithHint("wait until they are back online, or delete them; if an online machine does not switch, fleet show explains why\n" +
+				"with --force, you must run fleet install again for each machine that still uses a previous root")
 	})
 	if err != nil && force {
 		c.Notef("%s", err)

@@ -22,20 +22,20 @@ func backupCommand() *command.Command {
 	var whole bool
 	return &command.Command{
 		Name: "backup", Args: "FILE|--server", Summary: "back up the store to FILE, or the whole server", Max: 1,
-		Help: `With --server, as root, this does what planed setup does every night: it writes one encrypted file
-for planed setup --restore, and prints its path.
+		Help: `With --server, run as root, this makes the same backup that planed setup schedules every night:
+it writes one encrypted file for planed setup --restore and prints its path.
 
-FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in
-the format of sha256sum. If FILE is a directory, the backup is a new file in it, with the time
-in its name. If FILE is -, the backup goes to standard output; this needs room for one copy
-of the store in the data directory.
+FILE must not exist yet. It is created with mode 0600, and its checksum is written to
+FILE.sha256 in sha256sum format. If FILE is a directory, the backup is written to a new
+timestamped file in it. If FILE is -, the backup goes to standard output; this needs space
+for one copy of the store in the data directory.
 
-FILE does not contain the certificates and keys in the data directory. A plane cannot
+FILE does not include the certificates and keys in the data directory. A plane cannot
 use it directly: planed restore turns it into a store.`,
 		Flags: command.Flags{dataFlag(), command.Bool(&whole, "server", "back up the plane and the depot into "+setup.BackupDir)},
 		Run: func(ctx context.Context, c *command.Call) error {
 			if whole == (len(c.Args) == 1) {
-				return fault.Usagef("give either FILE or --server").WithHint("usage: %s", c.Usage)
+				return fault.Usagef("specify either FILE or --server").WithHint("usage: %s", c.Usage)
 			}
 			if whole {
 				return runServerBackup(ctx, c)
@@ -47,7 +47,7 @@ use it directly: planed restore turns it into a store.`,
 
 func runBackup(ctx context.Context, c *command.Call, file string) error {
 	if file == "-" && command.IsTerminal(c.Stdout) {
-		return fault.Usagef("cannot write a backup to a terminal").WithHint("redirect standard output, or name a file")
+		return fault.Usagef("cannot write a backup to a terminal").WithHint("redirect standard output, or specify a file")
 	}
 	return maintain(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
 		if file == "-" {

@@ -14,7 +14,7 @@ import (
 )
 
 // otherPinNote follows each printed login. planed cannot know which certificate a client will see.
-const otherPinNote = "  with a public certificate, at a proxy or in --tls-cert, use --ca-pin system instead"
+const otherPinNote = "  if a proxy or --tls-cert presents a public certificate, use --ca-pin system instead"
 
 type initOptions struct {
 	url        string
@@ -31,7 +31,7 @@ func initCommand() *command.Command {
 			"The root key is only needed to replace the intermediate certificate, so move it to a safe\n" +
 			"place off this host. If init was interrupted, run it again with the same options.",
 		Flags: append(command.JSONFlags(false), requiredDataFlag(),
-			command.String(&opts.url, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
+			command.String(&opts.url, "url", "", "`URL` at which machines and users reach the plane: https://HOST[:PORT]"),
 			command.String(&opts.owner, "owner", "", "`NAME` of the first owner (default: your login name)"),
 			command.String(&opts.rootKeyOut, "root-key-out", "", "write the root key to `FILE` (default: root.key in the data directory)"),
 		),

@@ -32,7 +32,7 @@ func Main(args []string, io command.IO, version string) int {
 func App(version string) *command.App {
 	return &command.App{
 		Name:     "planed",
-		Summary:  "the control plane of fleet",
+		Summary:  "fleet's control plane",
 		Version:  version,
 		Examples: examples,
 		Commands: []*command.Command{
@@ -52,7 +52,7 @@ func App(version string) *command.App {
 			recoverCommand(),
 			caCommand(),
 			{
-				Name: "openapi", Summary: "print the OpenAPI document of the plane's HTTP routes",
+				Name: "openapi", Summary: "print the OpenAPI document for the plane's HTTP API",
 				Run: func(_ context.Context, c *command.Call) error {
 					_, err := c.Stdout.Raw().Write([]byte(api.OpenAPI))
 					return err

@@ -86,7 +86,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("ca_pin", "%s", s.CAPin)
 	}
 	stored("machines", "%d, and %d deleted", s.Machines, s.Tombstones)
-	stored("principals", "people: %d, tokens: %d", s.Persons, s.Tokens)
+	stored("principals", "users: %d, tokens: %d", s.Persons, s.Tokens)
 	line("interval", "%gs, minimum %gs", s.IntervalS, s.MinGapS)
 	if s.TestFloorS > 0 {
 		line("test_floor", "%gs: for test labs only", s.TestFloorS)
@@ -106,7 +106,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 			line("gate_problem", "%s", g.Problem)
 		}
 		if g.RefusedSince != nil {
-			line("gate_refused", "%d requests since %s; machines with a wrong gate token look absent", g.Refused, g.RefusedSince.Shown())
+			line("gate_refused", "%d requests since %s; machines with the wrong gate token appear absent", g.Refused, g.RefusedSince.Shown())
 		}
 	}
 	if s.StoreError != "" {
@@ -118,7 +118,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("expiry", "%s", e.Summary())
 	}
 	if s.Notify != "" {
-		line("notify", "the --notify program has failed: %s", s.Notify)
+		line("notify", "the --notify program failed: %s", s.Notify)
 	}
 	if s.AuditSink != "" {
 		line("audit_sink", "%s", s.AuditSink)
@@ -218,29 +218,29 @@ type restoreOptions struct {
 func restoreCommand() *command.Command {
 	var opts restoreOptions
 	return &command.Command{
-		Name: "restore", Args: "FILE", Summary: "replace the store of the plane with a backup", Min: 1, Max: 1, Positional: []*string{&opts.file},
-		Help: `Stop the plane first. FILE is verified before anything changes, and FILE.sha256 too if it
-exists. All sessions and invitations become invalid, and machines that wait for approval
-must ask again.
+		Name: "restore", Args: "FILE", Summary: "replace the plane's store with a backup", Min: 1, Max: 1, Positional: []*string{&opts.file},
+		Help: `Stop the plane first. Before anything changes, FILE is verified, as is FILE.sha256 if it
+exists. All sessions and invitations become invalid, and machines waiting for approval
+must request it again.
 
-A backup does not contain later changes, so deleted machines and tokens and locked people
-could return. --replay-audit applies these changes again from a copy of the audit log,
-which is the file of serve --audit-sink or the output of fleet audit --jsonl. It also lists
-the machines that cannot reconnect by themselves and the rotations that the restore undoes,
-and requests those again where it can. If you have no such copy, accept the risk with
---accept-lost-deletions.
+A backup does not contain later changes, so deleted machines, deleted tokens and locked users
+could regain access. --replay-audit reapplies those changes from a copy of the audit log:
+the file written by serve --audit-sink, or the output of fleet audit --jsonl. It also lists
+the machines that cannot reconnect on their own and the rotations that the restore undoes,
+and requests those rotations again where possible. If you have no such copy, accept the risk
+with --accept-lost-deletions.
 
-On a new host, first copy the saved files of the data directory. The restore refuses a
-directory whose root the machines of the backup do not trust.
+On a new host, first copy over the saved files from the data directory. The restore fails if
+the machines in the backup do not trust that directory's root certificate.
 
 The previous store is kept in the data directory as ` + restore.FormerFile + `.
 
-A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
+A PostgreSQL plane is also restored to a file. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), requiredDataFlag(),
 			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
 			databaseLostFlag(&opts.databaseLost),
-			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore although the machines do not trust the root in the data directory"),
+			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore even if the machines do not trust the root in the data directory"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "restore without a copy of the audit log")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
@@ -275,7 +275,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	} else {
 		line("next", "if you run planed serve with --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
 	}
-	line("next", "start the plane; people must log in again and run fleet audit verify --reset once")
+	line("next", "start the plane; users must log in again and run fleet audit verify --reset once")
 	return flush()
 }
 
@@ -289,7 +289,7 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 	}
 	line("backup", "%s, audit entry %d", age, r.Head.Seq)
 	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
-	line("unknown", "all tokens that are newer than the backup, also the join tokens of images and admissions")
+	line("unknown", "all tokens that are newer than the backup, including the join tokens of images and admissions")
 	if r.OtherRoot {
 		line("root", "the machines do not trust the root in the data directory; install each of them again")
 	}
@@ -297,7 +297,7 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 		line("cancelled", "%d orders, because they may have run since the backup was made", r.Orders)
 	}
 	if p := r.Replayed; p == nil {
-		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and people who were locked after it are unlocked")
+		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and users who were locked after it are unlocked")
 		line("undone", "any rotation after the backup; if a credential, gate token or root had leaked, it is valid again, so repeat its fleet rotate")
 	} else {
 		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.Shown())
@@ -366,7 +366,7 @@ func recoverCommand() *command.Command {
 			"The existing keys and the other owners stay. If any of them may be compromised, add --lock-others.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			command.String(&opts.owner, "owner", "", "`NAME` of the owner (default: the one given to planed init)"),
-			command.Bool(&opts.lockOthers, "lock-others", "lock all other owners, and remove the old keys, sessions and tokens of the invited owner")),
+			command.Bool(&opts.lockOthers, "lock-others", "lock all other owners, and remove the invited owner's old keys, sessions and tokens")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			return maintain(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
 				owner := opts.owner
@@ -387,7 +387,7 @@ func recoverCommand() *command.Command {
 					c.Notef("Log in: fleet login %s --ca-pin %s --invite-file %s", command.Quote(p.URL), p.CAPin, command.Quote(r.InviteFile))
 					c.Notef("%s", otherPinNote)
 					if alone {
-						c.Notef("The earlier keys, logins and tokens of %s have ended. Give each job that used such a token a new one: fleet token add", r.Owner)
+						c.Notef("The previous keys, logins and tokens of %s have been revoked. Create a new token for each job that used one of them: fleet token add", r.Owner)
 					}
 					for _, k := range r.Keys {
 						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.Shown())

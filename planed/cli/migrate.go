@@ -19,20 +19,20 @@ type migrateOptions struct {
 func migrateCommand() *command.Command {
 	var opts migrateOptions
 	return &command.Command{
-		Name: "migrate", Summary: "move the store of the plane to PostgreSQL, or back",
-		Help: `--from moves the store from the data directory to an empty database. --to moves it back, to
-the data directory of one replica.
+		Name: "migrate", Summary: "move the plane's store to PostgreSQL, or back",
+		Help: `--from moves the store from the data directory to an empty database. --to moves it back to
+one replica's data directory.
 
-All records are copied, read again and compared, and the audit chain is verified. The old
-store stays, but no planed serves it again. A plane that runs in DIR answers 503 during the
-copy, and then continues with the new store. After an interruption, run the same command again.
+All records are copied, read back and compared, and the audit chain is verified. The old store
+is kept, but planed never uses it again. A plane running in DIR responds with 503 during the
+copy, then continues with the new store. If the command is interrupted, run it again.
 
-The plane reads FILE at every start, so keep it, with mode 0600. If root runs this command, it
-acts as the owner of DIR.`,
+The plane reads FILE every time it starts, so keep the file, with mode 0600. When run as root,
+this command acts as the owner of DIR.`,
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.from, "from", "", "move from the data directory `DIR` to PostgreSQL"),
 			command.String(&opts.to, "to", "", "move from PostgreSQL to the data directory `DIR`"),
-			command.String(&opts.dsnFile, "postgres-dsn-file", "", "read the connection string of the database from `FILE`")),
+			command.String(&opts.dsnFile, "postgres-dsn-file", "", "read the database connection string from `FILE`")),
 		Run: func(ctx context.Context, c *command.Call) error { return runMigrate(ctx, c, opts) },
 	}
 }
@@ -71,7 +71,7 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	}})
 	return c.Show(r, err, func() error {
 		if r.Head == nil {
-			c.Notef("An earlier run of planed migrate has already copied and verified the records.")
+			c.Notef("An earlier run of planed migrate already copied and verified the records.")
 		} else {
 			printCounts(c.Stdout, r)
 		}

@@ -19,7 +19,7 @@ func (p pagesOptions) apply(o *server.Options) error {
 	case (p.cert == "") != (p.key == ""):
 		return fault.Usagef("--pages-tls-cert and --pages-tls-key must be used together")
 	case p.url == "" && p.cert != "":
-		return fault.Usagef("--pages-tls-cert needs --pages-url")
+		return fault.Usagef("--pages-tls-cert requires --pages-url")
 	case p.url == "":
 		return nil
 	}
@@ -35,11 +35,11 @@ func (p pagesOptions) apply(o *server.Options) error {
 	}
 	host := wire.HostOf(url)
 	if net.ParseIP(host) != nil {
-		return fault.Usagef("--pages-tls-cert needs a host name in --pages-url, because browsers do not send an address in the TLS handshake")
+		return fault.Usagef("--pages-tls-cert requires a host name in --pages-url, because browsers do not send IP addresses in the TLS handshake")
 	}
 	for _, own := range append([]string{o.Plane.URL}, o.Plane.Former...) {
 		if wire.HostOf(own) == host {
-			return fault.Usagef("--pages-url must have another host than %s, where machines expect the plane's certificate", own)
+			return fault.Usagef("--pages-url must use a host other than %s, where machines expect the plane's certificate", own)
 		}
 	}
 	return nil

@@ -66,11 +66,11 @@ func serveCommand(version string) *command.Command {
 	return &command.Command{
 		Name:    "serve",
 		Summary: "run the plane",
-		Help: "On SIGTERM and SIGINT, the plane finishes running requests and exits. On SIGHUP, it reads the\n" +
-			"certificates, the gate tokens and the database's password again. If that fails, it keeps the\n" +
+		Help: "On SIGTERM or SIGINT, the plane finishes running requests and exits. On SIGHUP, it reloads the\n" +
+			"certificates, the gate tokens and the database password. If that fails, it keeps the\n" +
 			"previous ones. For systemd, use Type=notify. The watchdog is supported.\n\n" +
-			"Each flag can also be set by a variable, such as PLANED_TLS_CERT for --tls-cert, or by a line\n" +
-			"such as \"tls-cert = FILE\" in the file that PLANED_CONFIG names.",
+			"Each flag can also be set with an environment variable, such as PLANED_TLS_CERT for --tls-cert,\n" +
+			"or with a line such as \"tls-cert = FILE\" in the file named by PLANED_CONFIG.",
 		Flags: opts.flags(),
 		Run: func(ctx context.Context, c *command.Call) error {
 			o, err := serverOptions(c, opts, version)
@@ -96,11 +96,11 @@ func (opts *serveOptions) flags() command.Flags {
 		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
 		command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
 		command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
-		command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and serve no profiles"),
+		command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and disable profiling"),
 	}
 	checks := command.Flags{
-		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check every `D`").SetAnywhere(&opts.checkIntervalSet),
-		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
+		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").SetAnywhere(&opts.checkIntervalSet),
+		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate, "lengthen the check-in interval to keep the plane under `N` check-ins per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
 		command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
 		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
 	}
@@ -116,12 +116,12 @@ func (opts *serveOptions) flags() command.Flags {
 	}
 	replicas := command.Flags{
 		command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
-		command.String(&opts.replicaName, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
+		command.String(&opts.replicaName, "replica-name", "", "`NAME` of this replica (default: host name and port)"),
 		command.Duration(&opts.drainDelay, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
 	}
 	labs := command.Flags{
-		command.Duration(&opts.testFloor, "test-floor", 0, "lower the minimum time between checks from 10 s to `D`"),
-		command.Duration(&opts.testSilence, "test-silence", 0, "a machine stays present for at least `D` after a check (default: twelve times --test-floor)"),
+		command.Duration(&opts.testFloor, "test-floor", 0, "lower the minimum time between check-ins from 10 s to `D`"),
+		command.Duration(&opts.testSilence, "test-silence", 0, "a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
 	}
 	return slices.Concat(general, checks.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
 }
@@ -146,7 +146,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.Floor, o.Policy.TestFloor)
 	}
 	if o.Policy.TestSilence != 0 && o.Policy.TestFloor == 0 {
-		return nil, fault.Usagef("--test-silence needs --test-floor")
+		return nil, fault.Usagef("--test-silence requires --test-floor")
 	}
 	if o.Policy.Interval < o.Policy.MinGap() {
 		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinGap(), o.Policy.Interval)
@@ -158,7 +158,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, fault.Usagef("--check-rate must not be negative")
 	}
 	if o.GateSecondary != "" && o.GateFile == "" {
-		return nil, fault.Usagef("--gate-token-secondary-file needs --gate-token-file")
+		return nil, fault.Usagef("--gate-token-secondary-file requires --gate-token-file")
 	}
 	// Make the paths absolute, because the plane reads the files again later and
 	// the working directory may have changed by then.
@@ -172,7 +172,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	o.MTLSListen = opts.mtlsListen
 	o.CertificateLife = opts.certificateLife
 	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.certificateLifeSet) {
-		return nil, fault.Usagef("--mtls-url and --certificate-life need --mtls-listen")
+		return nil, fault.Usagef("--mtls-url and --certificate-life require --mtls-listen")
 	}
 	if err := certificateLife(o.CertificateLife, o.Policy.TestFloor); err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, fault.Usagef("--keep-connections must not be negative")
 	}
 	if o.MetricsRemote && o.MetricsListen == "" {
-		return nil, fault.Usagef("--metrics-remote needs --metrics-listen")
+		return nil, fault.Usagef("--metrics-remote requires --metrics-listen")
 	}
 	if o.MetricsListen != "" && !o.MetricsRemote {
 		if err := loopback(o.MetricsListen); err != nil {
@@ -195,7 +195,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	o.ExpectsBackups = setup.Manages(o.Dir)
 	if program := opts.notify; program != "" {
 		if o.Notify, err = exec.LookPath(program); err != nil {
-			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("name one executable file, without arguments")
+			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("specify a single executable file, without arguments")
 		}
 	}
 	level := hclog.LevelFromString(opts.logLevel)

@@ -23,7 +23,7 @@ func loadSettings(getenv func(string) string, flags []string) (map[string]string
 		}
 		settings, err = parseSettings(string(b), flags)
 		if err != nil {
-			return nil, fault.Usagef("%s: %s", file, err).WithHint("write NAME = VALUE, with the name of a flag of planed serve")
+			return nil, fault.Usagef("%s: %s", file, err).WithHint("use the form NAME = VALUE, where NAME is a planed serve flag")
 		}
 	}
 	for _, name := range flags {

@@ -27,36 +27,37 @@ func setupCommand() *command.Command {
 	return &command.Command{
 		Name:    "setup",
 		Summary: "create and start the plane and the depot on this host",
-		Help: `Run this as root on a host with systemd. It starts the services planed and depotd, each with its
-own account, and writes one invitation for fleet login --invite-file. If no package has installed
-the services, setup copies both programs to /usr/local/bin, and writes their units.
+		Help: `Run this as root on a host with systemd. It starts the planed and depotd services, each under its
+own account, and writes one invitation for fleet login --invite-file. If the services were not
+installed from a package, setup copies both programs to /usr/local/bin and writes their units.
 
-The depot gets port 8444 of the plane's host. Where machines can reach only port 443, give the depot
-a second name of this host in --depot-url. setup then configures nginx, with its module stream, to
-pass TLS through to both by name.
+The depot listens on port 8444 of the plane's host. If machines can reach only port 443, pass a
+second name for this host in --depot-url. setup then configures nginx's stream module to pass TLS
+through to both services by host name.
 
-You can repeat the command. It keeps all data, and restarts a service only to change its settings,
-or to replace a program that it has copied.
-Until somebody has logged in, it takes a corrected --url, and replaces an invitation that has expired
-or is gone. A new invitation ends no key; after a theft, first run planed recover-owner --lock-others.
+It is safe to run the command again. It keeps all data, and restarts a service only to change its
+settings or to replace a program that setup copied.
+Until the first login, it accepts a corrected --url and replaces an expired or missing invitation.
+A new invitation does not revoke any key; if a key was stolen, first run
+planed recover-owner --lock-others.
 
-With --webhook-file or --mail-to, the plane reports all that needs attention. setup sends a test
-message, and saves the settings only if that works. A later run without these flags keeps them.
+With --webhook-file or --mail-to, the plane reports anything that needs attention. setup sends a
+test message and saves the settings only if that succeeds. Later runs without these flags keep them.
 
-setup turns on the audit file and a nightly backup, and writes the recovery key that opens the
-backups. --restore verifies such a backup, and brings the server back with the same URLs and pins.
-It then serves only machines, until an administrator has run fleet login --invite-file with the
-new invitation. Without a team, add --replay-audit or --accept-lost-deletions.`,
+setup enables the audit file and a nightly backup, and writes the recovery key that decrypts the
+backups. --restore verifies such a backup and restores the server with the same URLs and pins.
+The server then serves only machines until an administrator runs fleet login --invite-file with the
+new invitation. If you have no team, add --replay-audit or --accept-lost-deletions.`,
 		Flags: append(command.JSONFlags(false),
-			command.String(&opts.URL, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
-			command.String(&opts.DepotURL, "depot-url", "", "`URL` at which they reach the depot (default: the one that it has, or https://HOST:8444)"),
-			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that has run sudo, or admin)"),
+			command.String(&opts.URL, "url", "", "`URL` at which machines and users reach the plane: https://HOST[:PORT]"),
+			command.String(&opts.DepotURL, "depot-url", "", "`URL` at which they reach the depot (default: its current URL, or https://HOST:8444)"),
+			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that ran sudo, or admin)"),
 			command.String(&opts.InviteFile, "invite-out", "fleet.invite", "write the invitation to `FILE`"),
-			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation, also if somebody has logged in"),
-			command.String(&opts.RecoveryKey, "recovery-key", "", "`FILE` of the recovery key (default: fleet-recovery.key, beside the invitation)"),
-			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all later backups"),
+			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation even if a user has already logged in"),
+			command.String(&opts.RecoveryKey, "recovery-key", "", "recovery key `FILE` (default: fleet-recovery.key, next to the invitation)"),
+			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all future backups"),
 		).With(opts.notifyFlags().For("notifications")...).With(command.Flags{
-			command.String(&opts.restore.File, "restore", "", "bring the server back from the backup in `FILE`"),
+			command.String(&opts.restore.File, "restore", "", "restore the server from the backup in `FILE`"),
 		}.With(opts.restoreFlags()...).For("a restore")...),
 		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
 	}
@@ -121,15 +122,15 @@ func noteDoubts(c *command.Call, doubts []error) {
 }
 
 func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
-	c.Notef("\nLet the firewall pass TCP to port %s.", strings.Join(result.Ports, " and port "))
+	c.Notef("\nAllow TCP traffic to port %s through the firewall.", strings.Join(result.Ports, " and port "))
 	if result.RootKey != "" {
 		c.Notef("Move %s off this host, into a password manager or onto an offline disk. Only planed ca needs it.", result.RootKey)
 	}
 	if result.RecoveryKey != "" {
-		c.Notef("Move %s off this host, into a password manager. No backup opens without it.", result.RecoveryKey)
+		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKey)
 	}
-	c.Notef("Let another computer fetch the backup every day: scp %s new.backup && mv new.backup latest.backup", result.LatestBackup)
+	c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", result.LatestBackup)
 	if result.Invited {
-		c.Notef("Copy the invitation to your computer, and run there: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
+		c.Notef("Copy the invitation to your workstation, then run: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
 	}
 }

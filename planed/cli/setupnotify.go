@@ -15,7 +15,7 @@ func (opts *setupOptions) notifyFlags() command.Flags {
 	return command.Flags{
 		command.String(&opts.webhookFile, "webhook-file", "", "post to the webhook whose URL is in `FILE`"),
 		command.String(&opts.Notify.To, "mail-to", "", "send mail to `ADDRESS`"),
-		command.String(&opts.Notify.From, "mail-from", "", "the sender's `ADDRESS` (default: that of --mail-to)"),
+		command.String(&opts.Notify.From, "mail-from", "", "the sender's `ADDRESS` (default: same as --mail-to)"),
 		command.String(&opts.Notify.SMTP, "smtp", "", "`URL` of the mail server: smtps://HOST[:PORT] or smtp://HOST[:PORT]"),
 		command.String(&opts.Notify.User, "smtp-user", "", "log in to the mail server as `NAME` (default: the sender)"),
 		command.String(&opts.passwordFile, "smtp-password-file", "", "log in with the password in `FILE`; the server must offer TLS"),
@@ -26,7 +26,7 @@ func (opts *setupOptions) notifyFlags() command.Flags {
 func (opts *setupOptions) readNotifySecrets(c *command.Call) (err error) {
 	if given := c.FirstGiven(opts.notifyFlags()); given != "" && opts.restore.File != "" {
 		return fault.Usagef("--restore cannot be used with --%s", strings.TrimLeft(given, "-")).
-			WithHint("the backup has the settings for notifications; to change them, run planed setup after the restore")
+			WithHint("the backup includes the notification settings; to change them, run planed setup after the restore")
 	}
 	if opts.Notify.Webhook, err = readSecretFlag("--webhook-file", opts.webhookFile); err != nil {
 		return err
@@ -45,11 +45,11 @@ func readSecretFlag(flag, path string) (none secret.Text, _ error) {
 		err = failed.Err
 	}
 	if err != nil {
-		return none, fault.Usagef("cannot read the file of %s: %s", flag, err).WithHint("write the secret to a file, and name that file")
+		return none, fault.Usagef("cannot read the file given in %s: %s", flag, err).WithHint("write the secret to a file, and pass that file's path")
 	}
 	value := strings.TrimSpace(string(text))
 	if value == "" {
-		return none, fault.Usagef("the file of %s is empty", flag)
+		return none, fault.Usagef("the file given in %s is empty", flag)
 	}
 	return secret.Of(value), nil
 }

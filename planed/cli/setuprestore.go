@@ -14,11 +14,11 @@ import (
 // restoreFlags returns the flags that need --restore.
 func (opts *setupOptions) restoreFlags() command.Flags {
 	return command.Flags{
-		command.String(&opts.restore.Pin, "ca-pin", "", "verify the backup against `PIN` (default: the one in the recovery key's file)"),
-		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, repeat the deletions and locks in the audit `FILE`"),
-		command.Bool(&opts.restore.Accept, "accept-lost-deletions", "without a team, let all that was deleted or locked since the backup work again"),
+		command.String(&opts.restore.Pin, "ca-pin", "", "verify the backup against `PIN` (default: the pin in the recovery key file)"),
+		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, replay the deletions and locks in the audit `FILE`"),
+		command.Bool(&opts.restore.Accept, "accept-lost-deletions", "without a team, accept that everything deleted or locked since the backup works again"),
 		databaseLostFlag(&opts.restore.DatabaseLost),
-		command.String(&opts.unpack, "unpack", "", "only verify the backup, and write its files into the new `DIR`"),
+		command.String(&opts.unpack, "unpack", "", "only verify the backup and extract its files into the new `DIR`"),
 	}
 }
 
@@ -30,11 +30,11 @@ func (opts *setupOptions) checkRestore(c *command.Call) error {
 	from := opts.restore
 	switch given := c.FirstGiven(opts.restoreFlags()); {
 	case from.File == "" && given != "":
-		return fault.Usagef("--%s needs --restore", strings.TrimLeft(given, "-"))
+		return fault.Usagef("--%s requires --restore", strings.TrimLeft(given, "-"))
 	case from.File != "" && (opts.NewRecoveryKey || opts.NewInvitation || opts.Owner != ""):
 		return fault.Usagef("--restore cannot be used with --new-recovery-key, --new-invitation or --owner")
 	case from.Audit != "" && from.Accept, opts.unpack != "" && (from.Audit != "" || from.Accept):
-		return fault.Usagef("--replay-audit, --accept-lost-deletions and --unpack exclude each other")
+		return fault.Usagef("use only one of --replay-audit, --accept-lost-deletions and --unpack")
 	}
 	return nil
 }
@@ -56,17 +56,17 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	if !result.Invited {
 		printRestoreReport(result.Restored, opts.Say)
 	}
-	c.Notef("\nLet %s lead to this host, and let the firewall pass TCP to port %s.", result.Plane.URL, strings.Join(result.Ports, " and port "))
+	c.Notef("\nPoint %s at this host, and allow TCP traffic to port %s through the firewall.", result.Plane.URL, strings.Join(result.Ports, " and port "))
 	if opts.URL == "" {
-		c.Notef("If the plane or the depot has moved since the backup, run systemctl stop planed, and this command with --url or --depot-url.")
+		c.Notef("If the plane or the depot has moved since the backup, run systemctl stop planed, then run this command again with --url or --depot-url.")
 	}
 	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
-	c.Notef("The next backup is at night; keep %s until then.", opts.restore.File)
+	c.Notef("The next backup runs tonight; keep %s until then.", opts.restore.File)
 	if !result.Invited {
-		c.Notef("Everybody logs in again: fleet login")
+		c.Notef("All users must log in again: fleet login")
 		return nil
 	}
-	c.Notef("The server now serves only machines. Copy the invitation to the administrator who has last changed the team, who runs:")
+	c.Notef("For now, the server serves only machines. Send the invitation to the administrator who last changed the team, and have them run:")
 	c.Notef("  fleet login --invite-file %s", command.Quote(filepath.Base(opts.InviteFile)))
 	c.Notef("Without a team, run this command again with --replay-audit and a copy of the audit file, or with --accept-lost-deletions.")
 	return nil
@@ -81,7 +81,7 @@ func runUnpack(c *command.Call, opts setupOptions) error {
 		return printPlane(c, &setup.Result{Plane: plane}, "")
 	}
 	dir := filepath.Join(opts.unpack, "plane")
-	c.Notef("%s has the server's secret keys. Its directories plane and depot are data directories, and host has the options.", opts.unpack)
+	c.Notef("%s contains the server's secret keys. Its plane and depot subdirectories are data directories, and host contains the options.", opts.unpack)
 	c.Notef("Before you start that plane, run this with --replay-audit or --accept-lost-deletions:\n  %s",
 		command.Quote("planed", "restore", "--data", dir, filepath.Join(dir, restore.PartStore)))
 	return nil

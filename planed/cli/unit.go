@@ -24,7 +24,7 @@ func unitHint(err error) string {
 		return ""
 	}
 	if !filepath.IsAbs(file.Path) {
-		return "name the file with an absolute path, because the working directory of a systemd service is /"
+		return "use an absolute path, because the working directory of a systemd service is /"
 	}
 	dir, readOnly := filepath.Dir(file.Path), errors.Is(err, syscall.EROFS)
 	below := func(dirs ...string) bool {

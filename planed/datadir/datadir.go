@@ -324,7 +324,7 @@ func Open(dir string) (Plane, error) {
 type KeyError struct{ Err error }
 
 func (e *KeyError) Error() string {
-	return "cannot open the key of the intermediate certificate: " + e.Err.Error()
+	return "cannot open the intermediate certificate's key: " + e.Err.Error()
 }
 func (e *KeyError) Unwrap() error { return e.Err }
 

@@ -20,7 +20,7 @@ func Lock(dir string) (unlock func() error, err error) {
 	// cannot lock a directory.
 	if errors.Is(filelock.Try(f), filelock.ErrHeld) {
 		f.Close()
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed is running in %s", dir).WithHint("give each replica a data directory of its own")
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed is running in %s", dir).WithHint("give each replica its own data directory")
 	}
 	return f.Close, nil
 }

@@ -27,7 +27,7 @@ func RootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
 	}
 	k, err := keystore.Open(ctx, name)
 	if err != nil {
-		return nil, fmt.Errorf("cannot open the key of the root: %w", err)
+		return nil, fmt.Errorf("cannot open the root key: %w", err)
 	}
 	return k, nil
 }

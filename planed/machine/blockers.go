@@ -12,12 +12,12 @@ func (r *Row) allBlockers() []wire.Blocker {
 	all := append([]wire.Blocker{}, r.Told.Blockers...)
 	if since := r.Told.BehindSince; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernBehind, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
-			Detail: "a host presents an outdated credential of this machine; its disk was restored or copied",
+			Detail: "a host is using an outdated credential for this machine; its disk was restored or copied",
 			Remedy: "restore the newer credential files in the agent's data directory, or delete the machine and install it again"})
 	}
 	if since := r.RevivedAt; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernRevived, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
-			Detail: "a restore of the plane undid a rotation, so the old credential is valid again",
+			Detail: "restoring the plane from a backup undid a rotation, so the old credential is valid again",
 			Remedy: "run fleet rotate MACHINE --wait"})
 	}
 	return all

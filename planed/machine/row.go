@@ -228,9 +228,9 @@ func (by By) Owns(owner string) bool { return !by.Limited && by.Person != "" && 
 
 // Errors returned by Row's methods.
 var (
-	ErrNotYours       = errors.New("the machine belongs to another person")
+	ErrNotYours       = errors.New("the machine belongs to another user")
 	ErrNoKind         = errors.New("unknown kind of request")
-	ErrCredentialKind = errors.New("the kind of a credential must be bearer or mtls")
+	ErrCredentialKind = errors.New("the credential kind must be bearer or mtls")
 )
 
 func (r *Row) manages(by By) error {

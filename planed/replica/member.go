@@ -212,7 +212,7 @@ func (m *Member) Replicas() []admin.Replica {
 	if m.failure != nil {
 		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database: "+m.failure.Error())
 	} else if !m.Ready() {
-		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database to answer")
+		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database to respond")
 	}
 	others := slices.SortedFunc(slices.Values(m.others), func(a, b admin.Replica) int { return cmp.Compare(a.Name, b.Name) })
 	if me.State != admin.ReplicaServing {

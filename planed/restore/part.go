@@ -163,7 +163,7 @@ func lockUnpacking(ctx context.Context, dir string) (release func(), err error) 
 func unpack(part io.Reader, into string) error {
 	err := tarfiles.Each(part, func(name string, _ int64, content io.Reader) error {
 		if name != PartStore && !slices.Contains(datadir.SavedFiles, name) {
-			return fmt.Errorf("this planed does not know the file %q", name)
+			return fmt.Errorf("this planed does not recognize the file %q", name)
 		}
 		return tarfiles.Extract(filepath.Join(into, name), content)
 	})

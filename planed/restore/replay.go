@@ -168,7 +168,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		}
 		change.Role = e.Detail["role"]
 	case "person.key_limit":
-		p.not(e, "the log does not have the whole key; if the key is still in the team, repeat its fleet team add")
+		p.not(e, "the log does not contain the full key; if the key is still in the team, run fleet team add for it again")
 		return nil
 	case "person.key_remove":
 		word = e.Detail["key"]
@@ -181,7 +181,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		// The person cannot be removed, because they still own machines in the restored store. (The transfer of
 		// those machines could not be replayed, since the recipient is not in the backup.) Lock the person
 		// instead, which also denies them access.
-		p.not(e, "the person was locked instead of removed, because they own machines in the backup")
+		p.not(e, "the user was locked instead of removed, because they own machines in the backup")
 		change.Remove, change.Lock, list = false, true, &p.out.Locked
 		_, err = p.st.ChangePerson(ctx, change)
 	}

@@ -254,14 +254,14 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	defer f.Close()
 	refuse := func(format string, args ...any) error {
 		return fault.New(fault.Refused, "audit_broken", "%s: "+format, append([]any{o.Audit}, args...)...).
-			WithHint("use a complete copy of the audit log: the file of planed serve --audit-sink, or the output of fleet audit --jsonl")
+			WithHint("use a complete copy of the audit log: the file written by planed serve --audit-sink, or the output of fleet audit --jsonl")
 	}
 	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
 	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*material{}, removed: map[string]bool{}}
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		if o.isRepeated && r.Replayed.Entries == 0 && e.Actor == actor {
-			return errors.New("the restored plane has written it, so it lacks the later changes; the earlier file has before-restore in its name")
+			return errors.New("it was written by the restored plane, so it is missing the later changes; the earlier file has before-restore in its name")
 		}
 		r.Replayed.Entries++
 		if failed = ctx.Err(); failed == nil {
@@ -329,5 +329,5 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 }
 
 func formerExists(former string) error {
-	return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).WithHint("move it to another place and try again; nothing was changed")
+	return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).WithHint("move it elsewhere and try again; nothing was changed")
 }

@@ -12,7 +12,7 @@ import (
 
 // SavedFiles is the hint for a data directory that lacks the plane's own files.
 func SavedFiles(dir string) string {
-	return "a backup has no keys; copy the saved files of the plane's data directory into " + command.Quote(dir) +
+	return "a backup contains no keys; copy the saved files from the plane's data directory into " + command.Quote(dir) +
 		" (at least plane.json, root.pem, intermediate.pem and intermediate.key), and run this command again"
 }
 

@@ -50,10 +50,10 @@ const (
 
 var (
 	// ErrUnsigned is the error for a change without a recent signature.
-	ErrUnsigned = errors.New("this change needs a signature by your SSH key, or a login within the last ten minutes")
+	ErrUnsigned = errors.New("this change requires a signature from your SSH key, or a login within the last ten minutes")
 	// ErrUntouched means that the plane requires a security key, and the person has not recently touched one to
 	// sign.
-	ErrUntouched = errors.New("this change needs a touch of your security key, unless you touched it to log in within the last ten minutes")
+	ErrUntouched = errors.New("this change requires a touch of your security key, unless you touched it to log in within the last ten minutes")
 )
 
 // YoungError means that the signing key was added too recently to authorize changes.

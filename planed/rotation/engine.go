@@ -168,7 +168,7 @@ func (e *Engine) reload(ctx context.Context) error {
 		return err
 	}
 	if len(versions) == 0 {
-		return fmt.Errorf("this host has no version of the %s material that the plane accepts", e.Kind)
+		return fmt.Errorf("this host has no version of the %s setting that the plane accepts", e.Kind)
 	}
 	e.Log.Info("material read", "kind", e.Kind, "accepted", versions)
 	e.reported = time.Time{}

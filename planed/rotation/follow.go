@@ -45,7 +45,7 @@ func (s *State) position() position {
 }
 
 // errMoved means that another replica changed the state while this one read its files.
-var errMoved = errors.New("another replica has changed the state of the rotation")
+var errMoved = errors.New("another replica changed the state of the rotation")
 
 // apply makes this replica accept the versions that s allows, and returns them. The caller holds e.pass.
 func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err error) {

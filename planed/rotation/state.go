@@ -78,7 +78,7 @@ var (
 	ErrRotation  = errors.New("a rotation is running")
 	ErrTooMany   = fmt.Errorf("at most %d machines and paths can be excluded with --leave", MaxNamed)
 	ErrNothing   = errors.New("this plane has no gate token")
-	ErrUnsigned  = errors.New("the request needs a signed statement")
+	ErrUnsigned  = errors.New("the request requires a signed statement")
 	ErrOther     = errors.New("another rotation of this kind is running")
 )
 
@@ -169,9 +169,9 @@ type RetiredError struct {
 
 func (e *RetiredError) Error() string {
 	if e.Other {
-		return fmt.Sprintf("version %d of the %s material was already used for another value; use a new version number", e.Version, e.Kind)
+		return fmt.Sprintf("version %d of the %s setting was already used for another value; use a new version number", e.Version, e.Kind)
 	}
-	return fmt.Sprintf("version %d of the %s material was retired and is no longer accepted", e.Version, e.Kind)
+	return fmt.Sprintf("version %d of the %s setting was retired and is no longer accepted", e.Version, e.Kind)
 }
 
 // Adopt reconciles the state with the values found in the plane's files. A primary version above s.High is a

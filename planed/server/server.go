@@ -255,7 +255,7 @@ func listenTCP(addr, flag string) (net.Listener, error) {
 	}
 	err = fmt.Errorf("cannot listen: %w", err)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fault.New(fault.Failure, "address_in_use", "%w", err).WithHint("another program uses this address; choose another one with %s ADDRESS:PORT", flag)
+		return nil, fault.New(fault.Failure, "address_in_use", "%w", err).WithHint("another program is using this address; choose a different one with %s ADDRESS:PORT", flag)
 	}
 	return nil, err
 }

@@ -105,7 +105,7 @@ func (s *server) turnOnBackup(ctx context.Context) error {
 	isDue := time.Since(last.At).Abs() > 24*time.Hour || last.BeforeRotation || !exists(filepath.Join(BackupDir, backup.Latest))
 	if (isDue || s.backupIsOutdated) && !isRestored() {
 		if _, err := s.backUp(ctx); err != nil {
-			return fmt.Errorf("the plane and the depot run, but have no new backup: %w", err)
+			return fmt.Errorf("the plane and the depot are running, but the backup failed: %w", err)
 		}
 	}
 	s.Say("backup", "every night into %s, which keeps the last %d", BackupDir, backup.Kept)
@@ -150,7 +150,7 @@ func (s *server) backUp(ctx context.Context) (string, error) {
 		return "", fault.Of(err).WithHint("sudo planed setup --new-recovery-key")
 	}
 	if to.Pin != s.plane.CAPin {
-		s.Say("backup", "the plane has a new root, so a restore needs --ca-pin %s, until you run: sudo planed setup --new-recovery-key", s.plane.CAPin)
+		s.Say("backup", "the plane has a new root, so a restore requires --ca-pin %s until you run: sudo planed setup --new-recovery-key", s.plane.CAPin)
 	}
 	if err := makeDir(BackupDir); err != nil {
 		return "", err
@@ -205,7 +205,7 @@ func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.
 		return err
 	}
 	for _, path := range files.lacking {
-		s.Say("backup", "lacks %s, which the options name; keep a copy of your own", path)
+		s.Say("backup", "does not include %s, which the options refer to; keep your own copy", path)
 	}
 	settings, err := saveHostFiles(ctx, w, files.ofRoot, nil)
 	if err != nil {

@@ -67,9 +67,9 @@ func (s *server) startDepot(ctx context.Context) error {
 	if err := await(ctx, func() error { return s.findDepot(ctx, setting(settings, "LISTEN")) }); err != nil {
 		return depotUnit.failure(err)
 	}
-	s.Say("depot", "%s at %s, as the service depotd with an account of its own", startedWords(started), s.want.depot)
+	s.Say("depot", "%s at %s, as the service depotd with its own account", startedWords(started), s.want.depot)
 	if s.was.depot != "" && s.was.depot != s.want.depot {
-		s.Say("depot", "no longer at %s; those who use it run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
+		s.Say("depot", "no longer at %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
 	}
 	return nil
 }

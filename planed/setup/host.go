@@ -89,7 +89,7 @@ func reloadUnits(ctx context.Context) error {
 }
 
 func (u unit) failure(err error) error {
-	return fault.New(fault.Failure, fault.CodeFailure, "%s does not work: %w", u, err).
+	return fault.New(fault.Failure, fault.CodeFailure, "%s is not working: %w", u, err).
 		WithHint("to see why, run: journalctl -u %s -n 20\nthen run planed setup again", u)
 }
 
@@ -180,7 +180,7 @@ func checkServer(ctx context.Context, addr, url, pin string) error {
 			return nil
 		}
 	}
-	return errors.New("another server answers there")
+	return errors.New("a different server responds at that address")
 }
 
 // await calls try() until it succeeds, and otherwise returns its last error after startWithin.

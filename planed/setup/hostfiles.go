@@ -153,7 +153,7 @@ func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) e
 		}
 		if err := place(f, content); err != nil {
 			return fault.Of(fmt.Errorf("cannot restore %s: %w", f.Path, err)).
-				WithHint("if the plane should have that file, get it with --unpack, put it there, and run this command again")
+				WithHint("if the plane needs that file, extract it with --unpack, copy it into place, and run this command again")
 		}
 		r.Say("options", "restored %s", f.Path)
 	}

@@ -37,8 +37,8 @@ func (s *server) readInvitation() (invitation.Invitation, error) {
 	}
 	found, err := invitation.Parse([]byte(text))
 	if err != nil || found.Servers == nil {
-		return found, fault.New(fault.Refused, wire.CodeConflict, "%s exists, and is not an invitation of planed setup", s.InviteFile).
-			WithHint("name another file with --invite-out")
+		return found, fault.New(fault.Refused, wire.CodeConflict, "%s already exists and is not an invitation from planed setup", s.InviteFile).
+			WithHint("choose another file with --invite-out")
 	}
 	return found, nil
 }
@@ -49,8 +49,8 @@ func (s *server) checkInviteFile(context.Context) error {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}
 	if strings.HasPrefix(dir+"/", PlaneDir+"/") {
-		return fault.Usagef("the invitation has a secret of the depot, so it must be outside of %s", PlaneDir).
-			WithHint("name another file with --invite-out")
+		return fault.Usagef("the invitation contains a depot secret, so it must be stored outside %s", PlaneDir).
+			WithHint("choose another file with --invite-out")
 	}
 	_, err = s.readInvitation()
 	return err
@@ -59,7 +59,7 @@ func (s *server) checkInviteFile(context.Context) error {
 // invite writes the invitation, and returns false if none is needed.
 func (s *server) invite(ctx context.Context) (bool, error) {
 	if isRestored() {
-		s.Say("invitation", "the server waits for fleet login --invite-file with the invitation of its restore; if that is lost, repeat the restore")
+		s.Say("invitation", "the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
 		return false, nil
 	}
 	used, err := hasPeople(ctx)
@@ -67,12 +67,12 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if used && !s.NewInvitation {
-		s.Say("invitation", "none, because somebody has logged in; --new-invitation writes another one")
+		s.Say("invitation", "none, because a user has already logged in; use --new-invitation to write another one")
 		return false, nil
 	}
 	if !used && cmp.Or(s.Owner, s.plane.Owner) != s.plane.Owner { // a second name would leave two open invitations
-		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has invited %s as its first owner", s.plane.Owner).
-			WithHint("leave out --owner, log in, and then run: fleet person add %s --role owner", s.Owner)
+		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has already invited %s as its first owner", s.plane.Owner).
+			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", s.Owner)
 	}
 	signers, err := readFile(depotSigners)
 	if err != nil {
@@ -93,10 +93,10 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 	if err := s.putInvitation(invited.Secret, invited.Servers.DepotSecret); err != nil {
 		return false, err
 	}
-	s.Say("invitation", "%s %s for the owner %s; it works for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
+	s.Say("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
 	if verb == "wrote" && s.was.plane != "" {
-		s.Say("invitation", "the owner's earlier one no longer works")
+		s.Say("invitation", "the owner's previous invitation is no longer valid")
 	}
 	return true, nil
 }

@@ -53,7 +53,7 @@ func wantedLayout(o Options, was layout) (l layout, err error) {
 	}
 	if l.sharesPort() && (hostOf(l.plane) == hostOf(l.depot) || isAddress(l.depot)) {
 		return l, fault.Usagef("the plane and the depot would both use port %s", portOf(l.plane)).
-			WithHint("give --depot-url another port, or a host name of its own")
+			WithHint("use a different port or a separate host name in --depot-url")
 	}
 	return l, nil
 }

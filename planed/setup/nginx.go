@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	installNginx = "the depot shares the plane's port through nginx and its module stream; on Debian, run: apt install nginx libnginx-mod-stream"
+	installNginx = "sharing a port between the depot and the plane requires nginx and its stream module; on Debian, run: apt install nginx libnginx-mod-stream"
 	// A block "stream" must be outside of "http". Debian includes this directory there, after the module.
 	nginxTopLevel = "/etc/nginx/modules-enabled"
 	// A service may open 1,024 files, and each connection takes two. nginx's own worker_rlimit_nofile would be an error
@@ -70,7 +70,7 @@ func (s *server) checkNginx(ctx context.Context) error {
 		return err
 	}
 	if refusal != nil {
-		return fault.New(fault.Failure, "nginx_refuses", "nginx refuses the configuration: %w", refusal).WithHint("%s", nginxHint(refusal.Error()))
+		return fault.New(fault.Failure, "nginx_refuses", "nginx rejected the configuration: %w", refusal).WithHint("%s", nginxHint(refusal.Error()))
 	}
 	if !strings.Contains(whole, "$fleet_server") { // the hint has a pattern, which also works while the file is missing
 		return fault.New(fault.Failure, "nginx_refuses", "nginx would not read %s", file).
@@ -85,9 +85,9 @@ func nginxHint(refusal string) string {
 	case strings.Contains(refusal, `unknown directive "stream"`), strings.Contains(refusal, "ssl_preread"), strings.Contains(refusal, exec.ErrNotFound.Error()):
 		return installNginx
 	case strings.Contains(refusal, `"stream" directive is duplicate`):
-		return "nginx allows one block stream, and has one already; remove it, or give --depot-url another port than the plane's"
+		return "nginx allows only one stream block and already has one; remove it, or use a port in --depot-url that differs from the plane's"
 	}
-	return "correct what nginx names until nginx -t succeeds, and run planed setup again"
+	return "fix the errors that nginx reports until nginx -t succeeds, then run planed setup again"
 }
 
 // leaveNginx frees the port that the servers no longer share.
@@ -142,7 +142,7 @@ func (s *server) startNginx(ctx context.Context) error {
 	started, err := nginxUnit.start(ctx)
 	if err == nil && !started {
 		if err := raiseRunningLimit(ctx); err != nil {
-			s.Say("nginx", "keeps its limit of open files until you run systemctl restart nginx: %s", err)
+			s.Say("nginx", "keeps its current open file limit until you run systemctl restart nginx: %s", err)
 		}
 		err = nginxUnit.control(ctx, "reload") // this keeps the open connections
 	}
@@ -159,6 +159,6 @@ func (s *server) startNginx(ctx context.Context) error {
 	if err := await(ctx, passes); err != nil {
 		return nginxUnit.failure(err)
 	}
-	s.Say("nginx", "passes port %s to both by name, as %s says", portOf(s.want.plane), nginxFile())
+	s.Say("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.want.plane), nginxFile())
 	return nil
 }

@@ -35,11 +35,11 @@ func (s *server) checkNotifier(ctx context.Context) error {
 		return nil
 	}
 	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isOn() {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "notifications need curl").WithHint("install the package curl, and run this command again")
+		return fault.New(fault.NotFound, wire.CodeNotFound, "notifications require curl").WithHint("install the curl package, then run this command again")
 	}
 	options := planeOptions{commandLine: planeUnit.property(ctx, "ExecStart")}
 	if program := options.inCommandLine("notify"); program != "" {
-		return fault.New(fault.Refused, wire.CodeConflict, "the unit planed has --notify %s, which would override these settings", program).
+		return fault.New(fault.Refused, wire.CodeConflict, "the planed unit sets --notify %s, which would override these settings", program).
 			WithHint("remove that flag with systemctl edit planed, and run this command again")
 	}
 	return nil
@@ -63,7 +63,7 @@ func (s *server) configureNotifier(ctx context.Context) error {
 	}
 	if err := s.sendTestMessage(ctx, account, program); err != nil {
 		return fault.Of(fmt.Errorf("cannot send the test message: %w", err)).
-			WithHint("the plane keeps its former settings; correct the new ones, and run this command again")
+			WithHint("the plane keeps its previous settings; correct the new ones and run this command again")
 	}
 	s.Say("notify", "sent a test message to %s", s.Notify.recipient())
 	if err := s.saveNotifier(ctx, account, program); err != nil {
@@ -129,7 +129,7 @@ func (s *server) removeNotifier(ctx context.Context) error {
 		return err
 	}
 	if program := options.get("notify"); program != "" {
-		s.Say("notify", "the plane still runs %s, which your own options name", program)
+		s.Say("notify", "the plane still runs %s, as set in your own options", program)
 	} else {
 		s.Say("notify", "off")
 	}

@@ -31,21 +31,21 @@ func (o NotifyOptions) check() error {
 	hasMail := o.To+o.From+o.SMTP+o.User != "" || !o.Password.Empty()
 	switch {
 	case hasWebhook && hasMail, o.Off && (hasWebhook || hasMail):
-		return fault.Usagef("--webhook-file, the flags for mail and --no-notify exclude each other")
+		return fault.Usagef("use only one of --webhook-file, the mail flags and --no-notify")
 	case hasWebhook && !isURL(o.Webhook.Reveal(), "https", "http"):
 		return fault.Usagef("--webhook-file must contain one URL, such as https://hooks.example.com/fleet")
 	case !hasMail:
 		return nil
 	case o.To == "" || o.SMTP == "":
-		return fault.Usagef("mail needs both --mail-to and --smtp")
+		return fault.Usagef("sending mail requires both --mail-to and --smtp")
 	case !isURL(o.SMTP, "smtps", "smtp") || strings.Contains(o.SMTP, "@"):
 		return fault.Usagef("--smtp must be smtps://HOST[:PORT] or smtp://HOST[:PORT]").WithHint("to log in, add --smtp-user and --smtp-password-file")
 	case !isMailAddress(o.To) || !isMailAddress(o.sender()):
 		return fault.Usagef("--mail-to and --mail-from each take one address, such as ops@example.com")
 	case o.User != "" && o.Password.Empty():
-		return fault.Usagef("--smtp-user needs --smtp-password-file")
+		return fault.Usagef("--smtp-user requires --smtp-password-file")
 	case strings.ContainsFunc(o.User+o.Password.Reveal(), unicode.IsControl):
-		return fault.Usagef("the user and the password for mail must each be one line")
+		return fault.Usagef("the SMTP user name and password must each be a single line")
 	}
 	return nil
 }

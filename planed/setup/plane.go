@@ -64,7 +64,7 @@ func (s *server) checkURL(ctx context.Context) error {
 	if err != nil || !used {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this host has the plane %s, which is in use", s.was.plane).
+	return fault.New(fault.Refused, wire.CodeConflict, "this host already has the plane %s, which is in use", s.was.plane).
 		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.was.plane))
 }
 
@@ -72,7 +72,7 @@ func (s *server) checkURL(ctx context.Context) error {
 func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) {
 	name := planeUnit.property(ctx, "User")
 	if name == "" {
-		return nil, errors.New("the unit planed names no account")
+		return nil, errors.New("the planed unit does not specify an account")
 	}
 	account, err := user.Lookup(name)
 	if errors.As(err, new(user.UnknownUserError)) {
@@ -86,7 +86,7 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 		return nil, err
 	}
 	if name == "fleet" && account.HomeDir != PlaneDir && s.was.plane == "" {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "the account fleet has another purpose, and could read the plane's keys").
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the fleet account is used for something else, and would be able to read the plane's keys").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
 	}
 	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)
@@ -183,7 +183,7 @@ func (s *server) correctURL(ctx context.Context) (err error) {
 	if err := cmp.Or(err, restoreOwner()); err != nil {
 		return err
 	}
-	s.Say("plane", "no longer at %s, where nobody has logged in", s.was.plane)
+	s.Say("plane", "no longer at %s, where no user had logged in", s.was.plane)
 	return nil
 }
 

@@ -67,7 +67,7 @@ func (s *server) installPrograms(ctx context.Context) error {
 			return fmt.Errorf("cannot install the service %s: %w", u, err)
 		}
 		if copied && !isSystemProgram(source) {
-			s.Say("program", "copied %s to %s; to upgrade it, install the package, or run setup of the new version", source, localPrograms)
+			s.Say("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localPrograms)
 		}
 	}
 	return nil

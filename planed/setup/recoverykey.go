@@ -54,7 +54,7 @@ func readRecoveryKey(path string) (key backup.RecoveryKey, err error) {
 	}
 	if err != nil {
 		return key, fault.Of(fmt.Errorf("cannot read the recovery key %s: %w", path, err)).
-			WithHint("planed setup has written it as fleet-recovery.key; name your copy with --recovery-key")
+			WithHint("planed setup saved it as fleet-recovery.key; specify your copy with --recovery-key")
 	}
 	return key, nil
 }
@@ -75,17 +75,17 @@ func (s *server) checkRecoveryKeyFile(context.Context) error {
 	if _, found := s.leftRecoveryKey(); found || !s.needsRecoveryKey() {
 		return nil
 	}
-	const hint = "name another file with --recovery-key"
+	const hint = "choose another file with --recovery-key"
 	dir, err := filepath.EvalSymlinks(filepath.Dir(s.RecoveryKey))
 	if err != nil {
 		return fmt.Errorf("cannot write the recovery key: %w", err)
 	}
 	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || s.RecoveryKey == s.InviteFile {
-		return fault.Usagef("the recovery key needs a file of its own, outside of %s and %s", PlaneDir, BackupDir).WithHint(hint)
+		return fault.Usagef("the recovery key must be stored in its own file, outside %s and %s", PlaneDir, BackupDir).WithHint(hint)
 	}
 	if _, err := os.Lstat(s.RecoveryKey); err == nil {
-		return fault.New(fault.Refused, wire.CodeConflict, "%s exists, and earlier backups may need it", s.RecoveryKey).
-			WithHint("%s\nto bring a server back from its backup, add --restore and the backup's file", hint)
+		return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, and earlier backups may need it", s.RecoveryKey).
+			WithHint("%s\nto restore a server from a backup, add --restore with the backup file", hint)
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func (s *server) writeRecoveryKey() (err error) {
 	}
 	s.Say("backup", "wrote the recovery key %s", s.RecoveryKey)
 	if s.NewRecoveryKey {
-		s.Say("backup", "earlier backups still open with the earlier key, and only with that")
+		s.Say("backup", "earlier backups can still be decrypted, but only with the previous key")
 	}
 	return nil
 }

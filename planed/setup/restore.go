@@ -55,7 +55,7 @@ type restoration struct {
 func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, error) {
 	unlock, err := lockHost()
 	if fault.CodeOf(err) == "no_systemd" {
-		return nil, fault.Of(err).WithHint("to verify the backup and get its files, add: --unpack restored")
+		return nil, fault.Of(err).WithHint("to verify the backup and extract its files, add: --unpack restored")
 	}
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
 	}
 	defer r.file.Close()
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return datadir.Plane{}, fault.Of(err).WithHint("name a new directory in --unpack")
+		return datadir.Plane{}, fault.Of(err).WithHint("pass a directory that does not exist yet to --unpack")
 	}
 	err := r.archive.Each(func(name string, _ int64, content io.Reader) error {
 		return tarfiles.Extract(filepath.Join(dir, name), content)
@@ -114,7 +114,7 @@ func (r *restoration) open() (err error) {
 	verifying := r.key
 	verifying.Pin = cmp.Or(r.Pin, r.key.Pin)
 	if verifying.Pin == "" {
-		return fault.Usagef("%s lacks the line with the plane's pin", r.RecoveryKey).WithHint("give the pin in --ca-pin; the first fleet.invite has it")
+		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKey).WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
 	}
 	if r.file, err = os.Open(r.File); err != nil {
 		return fmt.Errorf("cannot read the backup: %w", err)
@@ -125,7 +125,7 @@ func (r *restoration) open() (err error) {
 	}
 	r.Say("backup", "verified: %s as of %s", r.saved.Plane.URL, printable.Time(r.saved.At))
 	for _, path := range r.saved.Lacks {
-		r.Say("backup", "lacks %s, which the options name; the server may not start until you put it there", path)
+		r.Say("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func (r *restoration) verify(key backup.RecoveryKey) error {
 		return err
 	}
 	if json.Unmarshal(text, &r.saved) != nil || r.saved.Format != savedFormat {
-		return fault.New(fault.Refused, "backup_unusable", "a newer planed has written it").WithHint("install that version on this host")
+		return fault.New(fault.Refused, "backup_unusable", "it was written by a newer planed").WithHint("install that version on this host")
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func (r *restoration) checkPresentPlane(ctx context.Context) error {
 	switch {
 	case isSame && planeUnit.active(ctx) && !isRestored():
 		return fault.New(fault.Refused, wire.CodeConflict, "this plane is running, and a restore would undo all its changes since the backup").
-			WithHint("if you want that, run systemctl stop planed, and then this command again\nto finish a restore that has started the plane, run: sudo planed setup")
+			WithHint("to restore anyway, run systemctl stop planed, then run this command again\nto finish a restore that already started the plane, run: sudo planed setup")
 	case isSame: // the host's own URLs are at least as new
 		settings, err := readFile(depotSettings)
 		r.URL = cmp.Or(r.URL, present.URL)
@@ -168,7 +168,7 @@ func (r *restoration) checkPresentPlane(ctx context.Context) error {
 		return nil
 	}
 	if used, err := hasPeople(ctx); err != nil || used {
-		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host has another plane, %s, where somebody has logged in", present.URL).
+		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host has another plane, %s, to which a user has already logged in", present.URL).
 			WithHint("use another host, or stop planed and depotd, and move these away: %s", command.Quote(serverDirs()...)))
 	}
 	r.unused = true
@@ -193,8 +193,8 @@ func (s *server) checkNoRestore(context.Context) error {
 	if err != nil || again == "" {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "a restore has not finished on this host").
-		WithHint("%s\nto give up a restore that has changed no data, remove %s", again, restoringFile)
+	return fault.New(fault.Refused, wire.CodeConflict, "there is an unfinished restore on this host").
+		WithHint("%s\nto abandon a restore that has not changed any data, remove %s", again, restoringFile)
 }
 
 // begin keeps a reboot from starting half a server.
@@ -230,7 +230,7 @@ func (r *restoration) setUnusedAside(context.Context) error {
 			return err
 		}
 	}
-	r.Say("plane", "moved the plane where nobody has logged in to %s.unused.*", PlaneDir)
+	r.Say("plane", "moved the unused plane to %s.unused.*", PlaneDir)
 	return nil
 }
 
@@ -287,7 +287,7 @@ func (r *restoration) takeLaterURL(context.Context) (err error) {
 
 // noteOtherURLs gives the way back, because a repeated restore keeps the host's URLs.
 func (r *restoration) noteOtherURLs(context.Context) error {
-	const note = "has the URL %s; if the machines have not moved there, run systemctl stop planed, and this command with %s %s"
+	const note = "has the URL %s; if the machines have not moved there, run systemctl stop planed, then run this command again with %s %s"
 	if r.want.plane != r.saved.Plane.URL {
 		r.Say("plane", note, r.want.plane, "--url", r.saved.Plane.URL)
 	}
@@ -326,7 +326,7 @@ func (r *restoration) writeInvitation(context.Context) error {
 	if err := r.putInvitation(r.planeSecret, r.depotSecret); err != nil {
 		return err
 	}
-	r.Say("invitation", "wrote %s; it works until the server is up to date", r.InviteFile)
+	r.Say("invitation", "wrote %s; it is valid until the server is up to date", r.InviteFile)
 	return nil
 }
 
@@ -336,7 +336,7 @@ func (r *restoration) finish(ctx context.Context) error {
 		if err := keepRecipient(r.key); err != nil {
 			return err
 		}
-		r.Say("backup", "later backups open with %s; if you have replaced that key since, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKey)
+		r.Say("backup", "future backups are encrypted for %s; if you have since replaced that key, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKey)
 	}
 	if err := recordBackup(r.saved.At, r.saved.Plane); err != nil {
 		return err
@@ -355,7 +355,7 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 	}
 	options, err := readPlaneOptions(ctx, account)
 	if options.get("postgres-dsn-file") != "" {
-		r.Say("plane", "the store is a file now; remove --postgres-dsn-file from the options, or run planed migrate")
+		r.Say("plane", "the store is now a file; remove --postgres-dsn-file from the options, or run planed migrate")
 	}
 	sink := options.get("audit-sink")
 	if err != nil || !filepath.IsAbs(sink) {
@@ -369,7 +369,7 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 	if info, err := os.Lstat(sink); err != nil || !info.Mode().IsRegular() {
 		_, err := output(commandAs(ctx, account, "mkdir", "-p", filepath.Dir(sink)))
 		if err != nil && filepath.Dir(sink) != filepath.Dir(auditFile) { // systemd creates the usual directory
-			r.Say("audit", "create the directory of %s for the plane's account", sink)
+			r.Say("audit", "create the parent directory of %s for the plane's account", sink)
 		}
 		return nil
 	}
@@ -377,6 +377,6 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 	if _, err := output(commandAs(ctx, account, "mv", sink, aside)); err != nil {
 		return err
 	}
-	r.Say("audit", "the audit file from before this restore, for --replay-audit, is now %s", aside)
+	r.Say("audit", "the audit file from before this restore was moved to %s; use it for --replay-audit", aside)
 	return nil
 }

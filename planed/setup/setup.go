@@ -145,8 +145,8 @@ func lockHost() (unlock func(), err error) {
 
 func checkHost() error {
 	if !exists("/run/systemd/system") {
-		return fault.New(fault.Refused, "no_systemd", "planed setup needs systemd, which does not run on this host").
-			WithHint("create the plane with planed init, and let your service manager run planed serve and depotd serve under two accounts")
+		return fault.New(fault.Refused, "no_systemd", "planed setup requires systemd, which is not running on this host").
+			WithHint("create the plane with planed init, and have your service manager run planed serve and depotd serve under separate accounts")
 	}
 	if os.Geteuid() != 0 {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only root can set up, back up or restore the services").
@@ -234,15 +234,15 @@ func (s *server) checkPorts(ctx context.Context) error {
 			continue
 		}
 		_, port, _ := net.SplitHostPort(listeners[u])
-		hint := fmt.Sprintf("to see which program has the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
+		hint := fmt.Sprintf("to see which program is using the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
 		switch {
 		case s.isRestore: // the machines would not find another port
 		case u == depotUnit && !s.want.sharesPort():
-			hint += ", or name another port in --depot-url"
+			hint += ", or choose another port in --depot-url"
 		case u == nginxUnit || !s.want.sharesPort():
-			hint += ", or name another port in --url"
+			hint += ", or choose another port in --url"
 		}
-		return fault.New(fault.Refused, "port_in_use", "%s cannot have port %s: %w", u, port, err).WithHint("%s", hint)
+		return fault.New(fault.Refused, "port_in_use", "%s cannot use port %s: %w", u, port, err).WithHint("%s", hint)
 	}
 	return nil
 }

@@ -86,7 +86,7 @@ func Read(kind string, s rotation.Signed) (*wire.Statement, rotation.Signing, er
 	case err != nil:
 		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: %w", err)
 	case st.Kind != kind:
-		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: it is for the %s material", st.Kind)
+		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: it is for the %s setting", st.Kind)
 	}
 	d, err := digestOf(st)
 	if err != nil {

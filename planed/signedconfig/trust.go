@@ -115,7 +115,7 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 func (t *Trust) Make(version int64) (rotation.Holding, error) {
 	h, err := made(t.Store, wire.MaterialTrust, version)
 	if err == nil && !t.has(h.Digest) {
-		return h, errors.New("the plane's host no longer has the new root that the signed statement names; run planed ca new-root to create one")
+		return h, errors.New("the new root in the signed statement is no longer on the plane's host; run planed ca new-root to create one")
 	}
 	return h, err
 }

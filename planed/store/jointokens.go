@@ -14,7 +14,7 @@ import (
 const MaxImageTokens = 1000
 
 // ErrTooManyImages means that a person has MaxImageTokens images.
-var ErrTooManyImages = fmt.Errorf("too many disk images (limit %d for each person)", MaxImageTokens)
+var ErrTooManyImages = fmt.Errorf("too many disk images (limit %d per user)", MaxImageTokens)
 
 // JoinTokens is the part of a store that handles join tokens. Machines.Admit stores the token of an admission.
 type JoinTokens interface {

@@ -14,8 +14,8 @@ const MaxLogBytes = 256 << 20
 
 // Errors about uploaded logs.
 var (
-	ErrNoLog    = errors.New("the machine has uploaded no log in the last 24 hours")
-	ErrLogsFull = errors.New("the plane has no room for more uploaded logs")
+	ErrNoLog    = errors.New("the machine has not uploaded a log in the last 24 hours")
+	ErrLogsFull = errors.New("the plane has no space for more uploaded logs")
 )
 
 // LogUpload is a machine's answer to a request for its log.

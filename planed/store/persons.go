@@ -17,25 +17,25 @@ var (
 	ErrLastOwner = errors.New("the plane would have no owner who can log in")
 	// ErrOwnsMachines is the error for removing a person who owns machines. If the removal were allowed, the machines
 	// would belong to the next person who gets the same name.
-	ErrOwnsMachines = errors.New("the person owns machines")
+	ErrOwnsMachines = errors.New("the user still owns machines")
 	// ErrNoPerson is the error for a person who does not exist.
-	ErrNoPerson = errors.New("there is no such person")
+	ErrNoPerson = errors.New("no such user")
 	// ErrLocked is the error for inviting a locked person, or for transferring a machine to them.
-	ErrLocked = errors.New("the person is locked")
+	ErrLocked = errors.New("the user is locked")
 	// ErrKeyTaken is the error for adding a key that belongs to another person.
-	ErrKeyTaken = errors.New("the key already belongs to another person")
+	ErrKeyTaken = errors.New("the key already belongs to another user")
 	// ErrTooManyKeys is the error for adding a key to a person who has MaxKeys
 	// keys.
-	ErrTooManyKeys = errors.New("a person can have at most 32 keys")
+	ErrTooManyKeys = errors.New("a user can have at most 32 keys")
 	// ErrTooManyTokens is the error for creating a token for a person who has MaxTokens tokens.
-	ErrTooManyTokens = errors.New("a person can have at most 1000 automation tokens")
+	ErrTooManyTokens = errors.New("a user can have at most 1000 automation tokens")
 	// ErrKeyRemoved is the error for accepting an invitation with a key that was removed from the invited
 	// person, for example after a theft. Invitations created on the plane's host are exempt, so that an
 	// administrator can restore a key that an attacker removed.
-	ErrKeyRemoved = errors.New("this invitation cannot add this key, because the key was previously removed from the invited person")
+	ErrKeyRemoved = errors.New("this invitation cannot add this key, because the key was previously removed from the invited user")
 	// ErrSessionEnded is the error for a change whose session or token ended while
 	// the request was running.
-	ErrSessionEnded = errors.New("the session has ended")
+	ErrSessionEnded = errors.New("the login session is no longer valid")
 )
 
 // OthersKeyError is the error for using an invitation with a key that another person already uses.
@@ -52,7 +52,7 @@ func (e *OthersKeyError) Error() string {
 // NoKeyError is the error for a fingerprint that matches none of the person's keys.
 type NoKeyError struct{ Key string }
 
-func (e *NoKeyError) Error() string { return e.Key + " is not a key of this person" }
+func (e *NoKeyError) Error() string { return e.Key + " is not one of this user's keys" }
 
 // MaxKeys is the maximum number of keys per person.
 const MaxKeys = 32

@@ -7,7 +7,7 @@ import (
 )
 
 // ErrChanged is returned by Share if another replica has changed the record.
-var ErrChanged = errors.New("another replica has changed the record")
+var ErrChanged = errors.New("another replica changed the record")
 
 // Record is a value that the replicas of a plane share. The store does not interpret the value.
 type Record struct {

@@ -55,7 +55,7 @@ var (
 	// ErrStorage wraps an I/O error, for example from a full or read-only disk. A change is never partially
 	// applied. It may have been fully applied despite the error, if a database connection broke during the
 	// commit.
-	ErrStorage = errors.New("the store cannot write")
+	ErrStorage = errors.New("cannot write to the store")
 	// ErrRefused is the error for a login whose key is unknown and whose invitation
 	// is unknown, used or expired. All of these cases get the same error.
 	ErrRefused = errors.New("unknown key")
@@ -78,7 +78,7 @@ func (e *NewerError) Error() string {
 // LimitError means that a machine exceeded its rate limit (see machine.Meter). The request changed nothing.
 type LimitError struct{ Wait time.Duration }
 
-func (e *LimitError) Error() string { return "this machine sends too many requests" }
+func (e *LimitError) Error() string { return "this machine is sending too many requests" }
 
 // ExpiredTokenError is the ErrNotFound for a token that has expired and is still listed.
 type ExpiredTokenError struct{ Token Token }

@@ -196,7 +196,7 @@ func (m *move) toFile(ctx context.Context) error {
 	case used == "" && state == postgres.Left:
 		return nil
 	case used == "":
-		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("name the data directory of a replica")
+		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("specify a replica's data directory")
 	}
 	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
 	// which could bring deleted machines back.
@@ -230,9 +230,9 @@ func (m *move) toFile(ctx context.Context) error {
 func (m *move) fetch(ctx context.Context, token string) error {
 	switch old, err := bolt.FenceOf(m.path); {
 	case err == nil && old == "" || errors.Is(err, bolt.ErrInUse):
-		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it to another place")
+		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it elsewhere")
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it to another place")
+		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")
 	}
 	if err := durable.SweepFile(m.path); err != nil {
 		return err

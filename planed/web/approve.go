@@ -41,10 +41,10 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 		p.signedOut(w, http.StatusUnauthorized)
 		return
 	case errors.Is(err, machine.ErrNotYours):
-		status, out.Message = http.StatusForbidden, "This installation belongs to another person."
+		status, out.Message = http.StatusForbidden, "This installation belongs to another user."
 	default:
 		p.Log.Error("cannot look up a code", "error", err.Error())
-		out.Message = "The plane cannot answer now. Try again later."
+		out.Message = "The plane is temporarily unavailable. Try again later."
 	}
 	p.show(w, status, out)
 }
@@ -73,7 +73,7 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
 	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
-	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was refused. It is told only that its request was refused or has expired."}
+	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was denied. It is told only that its request was denied or has expired."}
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
 		p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true, Message: "Choose approve or deny."})
@@ -106,7 +106,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		done.Title, done.Machine = "Admitted", did.Row.ID
 		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
 		if len(did.Request.SealedAddress) > 0 {
-			done.Message += " Before its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers of its bundle."
+			done.Message += " Before you send its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers in its bundle."
 		}
 		if p.nameIsTaken(r, did.Row) {
 			done.Message += " Another machine also has the name " + did.Row.Name + ". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"

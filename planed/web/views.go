@@ -52,7 +52,7 @@ type refusal struct {
 func (r *refusal) Error() string { return r.message }
 
 func badAddress(part string) error {
-	return &refusal{http.StatusBadRequest, "The address of this page does not contain a valid " + part + "."}
+	return &refusal{http.StatusBadRequest, "This page's URL does not contain a valid " + part + "."}
 }
 
 // view returns the handler for a read-only page. The name serves as both the page title and the template name
@@ -67,7 +67,7 @@ func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)
 			status, out.Message = refused.status, refused.message
 		} else if err != nil {
 			p.Log.Error("cannot read the store for a page", "page", name, "error", err.Error())
-			status, out.Message, data = http.StatusServiceUnavailable, "The plane cannot answer now. Try again later.", nil
+			status, out.Message, data = http.StatusServiceUnavailable, "The plane is temporarily unavailable. Try again later.", nil
 		}
 		if data != nil {
 			out.View, out.Data = name, data

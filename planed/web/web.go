@@ -278,7 +278,7 @@ func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, 
 		}
 		if !v.mayOpen(r.URL.Path) {
 			p.show(w, http.StatusForbidden, page{Title: "Not allowed", Person: v.Person, Token: p.formToken(v), Bad: true,
-				Message: "Your key is limited. It can open the pages of machines, releases and batches."})
+				Message: "Your key is limited. It can open only the pages for machines, releases and batches."})
 			return
 		}
 		if !p.enter(v.Person) {
@@ -311,7 +311,7 @@ func (p *Pages) leave(person string) {
 }
 
 func (p *Pages) unavailable(w http.ResponseWriter) {
-	p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane cannot answer now. Try again later."})
+	p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is temporarily unavailable. Try again later."})
 }
 
 // token derives a form token from a cookie value.
@@ -347,7 +347,7 @@ func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.H
 		if !p.ours(r, p.formToken(v)) {
 			p.Log.Warn("refused a form from another site", "person", v.Person)
 			p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code",
-				Message: "This form is too old or came from another site. Nothing was changed."})
+				Message: "This form has expired or came from another site. Nothing was changed."})
 			return
 		}
 		f(w, r, v)
@@ -389,7 +389,7 @@ func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	c, err := r.Cookie(cookieForm)
 	if err != nil || r.ParseForm() != nil || !p.ours(r, p.token("sign-in", []byte(c.Value))) {
-		p.show(w, http.StatusForbidden, page{Title: "Sign in", Form: "how", Bad: true, Message: "This form is too old or came from another site. Nothing was changed."})
+		p.show(w, http.StatusForbidden, page{Title: "Sign in", Form: "how", Bad: true, Message: "This form has expired or came from another site. Nothing was changed."})
 		return
 	}
 	session := secret.New("fw_")

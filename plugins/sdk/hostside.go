@@ -104,9 +104,9 @@ func (m *Machines) mayRun(f Facts, c Command) error {
 	}
 	switch {
 	case c.AsRoot:
-		return fmt.Errorf("%w: a plugin can run commands as root only after a person has asked for a change to the machine", ErrDenied)
+		return fmt.Errorf("%w: a plugin can run commands as root only when a user has requested a change to the machine", ErrDenied)
 	case len(c.Stdin) > 0:
-		return fmt.Errorf("%w: a plugin can send standard input to commands only after a person has asked for a change to the machine", ErrDenied)
+		return fmt.Errorf("%w: a plugin can send standard input to commands only when a user has requested a change to the machine", ErrDenied)
 	case !m.desc.Allows(c.Argv):
 		return fmt.Errorf("%w: the description of %s does not list the command %q", ErrDenied, m.desc.FileName(), c.Argv)
 	}
@@ -120,7 +120,7 @@ func (s hostServer) Run(ctx context.Context, r *hostv1.RunRequest) (*hostv1.RunR
 	}
 	c := Command{Argv: r.GetArgv(), AsRoot: r.GetAsRoot(), Stdin: r.GetStdin(), Limit: ClampRead(int(min(r.GetOutputLimit(), MaxRead)))}
 	if len(c.Argv) == 0 || c.Argv[0] == "" || len(c.Stdin) > MaxStdin {
-		return nil, ErrorToWire(fmt.Errorf("%w: the command names no program, or its standard input is too long", ErrInvalid))
+		return nil, ErrorToWire(fmt.Errorf("%w: the command is empty, or its standard input is too long", ErrInvalid))
 	}
 	f, err := h.Facts(ctx)
 	if err != nil {

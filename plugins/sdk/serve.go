@@ -104,7 +104,7 @@ func (p Plugin) main(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "%s: unknown arguments; use describe or --version\n", name)
 		return 2
 	case os.Getenv(Handshake.MagicCookieKey) != Handshake.MagicCookieValue:
-		fmt.Fprintf(stderr, "%s is a plugin, and only fleet can start it. `%s describe` shows what it does.\n", name, name)
+		fmt.Fprintf(stderr, "%s is a plugin and can only be started by fleet. Run `%s describe` to see what it does.\n", name, name)
 		return 2
 	}
 	p.serve()

@@ -86,7 +86,7 @@ func (o *openConnections) add(dial context.Context, id string) (context.Context,
 		return nil, err
 	}
 	if o.hangUp[id] != nil {
-		return nil, fmt.Errorf("%w: connection %q is open already", ErrInvalid, id)
+		return nil, fmt.Errorf("%w: connection %q is already open", ErrInvalid, id)
 	}
 	if o.hangUp == nil {
 		o.hangUp = map[string]context.CancelFunc{}

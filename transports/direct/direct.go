@@ -18,7 +18,7 @@ import (
 
 // Describe returns the description of the plugin.
 func Describe(version string) sdk.Description {
-	return sdk.Description{Name: "direct", Version: version, Summary: "connects to an SSH server by TCP"}
+	return sdk.Description{Name: "direct", Version: version, Summary: "connects to an SSH server over TCP"}
 }
 
 // Transport is the direct transport. The zero value is ready to use.

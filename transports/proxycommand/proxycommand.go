@@ -56,7 +56,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	case len(target.Jumps) > 0:
 		return nil, fmt.Errorf("%w: the proxycommand transport does not support jump hosts", sdk.ErrUnsupported)
 	case target.Proxy.Command == "":
-		return nil, fmt.Errorf("%w: the proxycommand transport needs a proxy command", sdk.ErrUnsupported)
+		return nil, fmt.Errorf("%w: the proxycommand transport requires a proxy command", sdk.ErrUnsupported)
 	}
 	return t.Start(ctx, th, target.Hop.ID, target)
 }

@@ -61,7 +61,7 @@ func (*Transport) ServesManyConnections() {}
 func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.Target) (net.Conn, error) {
 	switch {
 	case len(target.Jumps) == 0:
-		return nil, fmt.Errorf("%w: the proxyjump transport needs a jump host", sdk.ErrUnsupported)
+		return nil, fmt.Errorf("%w: the proxyjump transport requires a jump host", sdk.ErrUnsupported)
 	case len(target.Jumps) > maxJumps:
 		return nil, fmt.Errorf("%w: more than %d jump hosts", sdk.ErrInvalid, maxJumps)
 	}
@@ -194,7 +194,7 @@ func patience(hop sdk.Hop) time.Duration {
 
 // through() connects to the next hop by way of `client`, the SSH connection to the previous jump host.
 func through(ctx context.Context, client *ssh.Client, next sdk.Hop) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience(next), fmt.Errorf("no answer in %s", patience(next)))
+	ctx, cancel := context.WithTimeoutCause(ctx, patience(next), fmt.Errorf("no response within %s", patience(next)))
 	defer cancel()
 	conn, err := client.DialContext(ctx, "tcp", address(next))
 	if err != nil {

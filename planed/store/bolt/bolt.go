@@ -229,7 +229,7 @@ func (s *Store) prepare(create bool) error {
 	case has >= format && s.hasBuckets(buckets...):
 		return nil
 	case has > 0 && !s.hasBuckets(bucketMachine, bucketPerson, bucketAudit): // these buckets exist in every format version
-		return &store.DamagedError{Path: s.path, Problem: "the table of machines, persons or audit entries is missing"}
+		return &store.DamagedError{Path: s.path, Problem: "the table of machines, users or audit entries is missing"}
 	case has >= format && s.db.IsReadOnly():
 		return nil
 	case has == 0 && !create:

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrInUse is the error for a file that another process has open. Callers append the path to the message.
-var ErrInUse = errors.New("another process uses")
+var ErrInUse = errors.New("another process is using")
 
 // openFile opens the file with bbolt and translates bbolt's errors into user-facing ones.
 func openFile(path string, readOnly bool) (*bbolt.DB, error) {

@@ -95,7 +95,7 @@ func (l *loader) decode(b *rowBatch) {
 	for i, r := range rows {
 		s, slot := l.store, slots[i]
 		if slot > maxSlot {
-			l.err = fmt.Errorf("the record of %q has the impossible index %d", r.ID, slot)
+			l.err = fmt.Errorf("the record of %q has an invalid index, %d", r.ID, slot)
 			return
 		}
 		for len(l.pages) <= int(slot/perPage) {

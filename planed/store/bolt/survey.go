@@ -80,7 +80,7 @@ func (s *survey) run() {
 	}
 	root, freelist, pages := u64(meta[16:]), u64(meta[32:]), u64(meta[40:])
 	if pages > s.size/s.pageSize {
-		s.found("it has only %d of %d bytes", s.size, pages*s.pageSize)
+		s.found("it contains only %d of %d bytes", s.size, pages*s.pageSize)
 	}
 	s.taken = make([]bool, min(pages, s.size/s.pageSize))
 	s.commit = u64(meta[48:])

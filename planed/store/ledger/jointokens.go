@@ -78,7 +78,7 @@ func (s *Ledger) EndImageToken(ctx context.Context, d secret.Digest, by machine.
 			return cmp.Or(err, store.ErrNotFound)
 		}
 		if !by.ManagesAll() && by.Person != r.Maker {
-			return notYours("another person has made the image")
+			return notYours("the image was created by another user")
 		}
 		t.Delete(JoinTokens, []byte(d.Hex()))
 		return t.Append(imageEvent("image.retire", r.Image, d, by, now))

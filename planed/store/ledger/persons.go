@@ -136,7 +136,7 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	}
 	own := c.By.Person == c.Name && (c.AddKey != nil || c.RemoveKey != "")
 	if !c.By.Owner && !own {
-		return notYours("only an owner can change another person")
+		return notYours("only an owner can change another user")
 	}
 	if err := t.vouchedFor(c); err != nil {
 		return err

@@ -103,7 +103,7 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 	case digest == "":
 		return "", store.ErrNotFound
 	case !by.Owner && by.Person != owner:
-		return "", notYours("the token belongs to another person")
+		return "", notYours("the token belongs to another user")
 	}
 	if err := t.vouched(by.Session, by.Proof, now); err != nil {
 		return "", err

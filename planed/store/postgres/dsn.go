@@ -18,7 +18,7 @@ import (
 // password.
 func ReadDSN(file string) (secret.Text, error) {
 	if strings.Contains(file, "://") || strings.Contains(file, "password=") {
-		return secret.Text{}, errors.New("--postgres-dsn-file needs the path of a file that contains the connection string, not the string itself")
+		return secret.Text{}, errors.New("--postgres-dsn-file must be the path of a file that contains the connection string, not the string itself")
 	}
 	b, err := durable.ReadSecret(file, 16<<10)
 	if err != nil {
@@ -59,7 +59,7 @@ func extractDSN(file []byte) (secret.Text, error) {
 	case missingValue.MatchString(text):
 		return secret.Text{}, errors.New("in the connection string, the setting that precedes password= has no value")
 	case hasMisplacedPassword(text):
-		return secret.Text{}, errors.New("in the connection string, password= follows a wrong separator; separate settings with spaces, or in a URL with ? and &")
+		return secret.Text{}, errors.New("in the connection string, password= follows the wrong separator; separate settings with spaces, or in a URL with ? and &")
 	}
 	return secret.Of(text), nil
 }
@@ -91,7 +91,7 @@ func hasMisplacedPassword(dsn string) bool {
 func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 	c, err := pgxpool.ParseConfig(dsn.Reveal())
 	if missing, ok := errors.AsType[*fs.PathError](err); ok {
-		return nil, fmt.Errorf("the connection string names a file that cannot be read: %w", missing)
+		return nil, fmt.Errorf("the connection string refers to a file that cannot be read: %w", missing)
 	}
 	if err != nil && strings.Contains(err.Error(), "sslmode is invalid") {
 		return nil, errors.New("sslmode must be verify-full, verify-ca, require, prefer, allow or disable")

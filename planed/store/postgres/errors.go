@@ -19,7 +19,7 @@ import (
 
 // These errors explain why a plane cannot use a database.
 var (
-	ErrEmpty   = errors.New("the database holds no plane")
+	ErrEmpty   = errors.New("the database does not contain a plane")
 	ErrMoving  = errors.New("planed migrate is moving the plane's store, or was interrupted")
 	ErrLeft    = errors.New("the plane no longer uses this database")
 	ErrForeign = errors.New("the database belongs to another plane")
@@ -45,7 +45,7 @@ func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
 // remedies holds advice for the usual mistakes in a new database, by SQLSTATE.
 var remedies = map[string]string{
 	"42501": "; the plane's PostgreSQL role must own the database or the schema",
-	"3F000": "; create the schema that search_path names",
+	"3F000": "; create the schema specified in search_path",
 	"42P05": behindPooler,
 	"26000": behindPooler,
 }
@@ -63,10 +63,10 @@ func failed(err error) error {
 	}
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
-			return &failure{code: e.Code, final: true, cause: fmt.Errorf("PgBouncer says: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message))}
+			return &failure{code: e.Code, final: true, cause: fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message))}
 		}
 		class := e.Code[:min(2, len(e.Code))]
-		return &failure{cause: fmt.Errorf("the database says: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
+		return &failure{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
 			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
 			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
@@ -78,13 +78,13 @@ func failed(err error) error {
 	case errors.As(err, new(pgx.ScanArgError)):
 		return &failure{cause: errors.New("the database has an unexpected table layout"), final: true}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return &failure{cause: errors.New("the certificate of the database is not trusted"), final: true}
+		return &failure{cause: errors.New("the database's certificate is not trusted"), final: true}
 	case errors.As(err, new(*net.DNSError)):
-		why = "cannot resolve its name"
+		why = "cannot resolve its host name"
 	case errors.As(err, &errno):
 		why = errno.Error()
 	case pgconn.Timeout(err), errors.Is(err, context.DeadlineExceeded):
-		why = "it does not answer"
+		why = "it is not responding"
 	case strings.Contains(err.Error(), "refused TLS"):
 		why = "it does not offer TLS"
 	case strings.Contains(err.Error(), "tls error"):

@@ -46,7 +46,7 @@ type Status struct {
 	Token string
 }
 
-var errOtherMove = errors.New("another planed migrate has changed the database")
+var errOtherMove = errors.New("another planed migrate changed the database")
 
 // Database is a handle for packages migrate and restore. Unlike a Store, it works in any State.
 type Database struct{ s *Store }

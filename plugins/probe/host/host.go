@@ -131,7 +131,7 @@ func lingerDisabled(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 	}
 	return []sdk.Finding{{
 		Code: LingerDisabled, Severity: sdk.SeverityBlock,
-		Detail: "the agent and its sessions stop at the account's last logout, and the agent does not start at boot",
+		Detail: "the agent and its sessions stop when the account's last login closes, and the agent does not start at boot",
 		Remedy: logind.LingerCommand(f.User),
 	}}, nil
 }
@@ -139,7 +139,7 @@ func lingerDisabled(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 func loginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
-		Detail: "the agent stops at the account's last logout and does not start at boot",
+		Detail: "the agent stops when the account's last login closes, and does not start at boot",
 		Remedy: "fleet install HOST --scope system",
 	}}, nil
 }
@@ -235,7 +235,7 @@ func kills(settings, user string) bool {
 func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, err error) {
 	st, err := h.Statfs(ctx, f.DataDir)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the free disk space: %w", err)
+		return nil, fmt.Errorf("cannot determine the free disk space: %w", err)
 	}
 	where := path.Clean(f.DataDir)
 	if st.ReadOnly {
@@ -268,7 +268,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	free, err := available(ctx, h, f)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the available memory: %w", err)
+		return nil, fmt.Errorf("cannot determine the available memory: %w", err)
 	}
 	s := below(free, floor.MemoryBlock, floor.MemoryWarn)
 	if s == "" {
@@ -332,7 +332,7 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: ClockSkew, Severity: sdk.SeverityWarn,
 		Detail: fmt.Sprintf("the machine's clock is %s %s the plane's clock", strings.TrimPrefix(off.Round(time.Second).String(), "-"), direction),
-		Remedy: timesync.Remedy(f.OS, f.Init == "systemd") + "; without NTP, set the clock from your computer: " +
+		Remedy: timesync.Remedy(f.OS, f.Init == "systemd") + "; without NTP, set the clock from your workstation: " +
 			timesync.SetByOrder(f.OS, f.User == "root"),
 	}}, nil
 }

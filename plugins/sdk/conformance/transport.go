@@ -129,7 +129,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			return errors.New("the transport connected to a closed port")
 		}
 		if err.Error() == "" {
-			return errors.New("the error has no text")
+			return errors.New("the error has no message")
 		}
 		return nil
 	})

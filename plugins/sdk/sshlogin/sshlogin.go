@@ -50,9 +50,9 @@ func (r *Refusal) Error() string {
 	s := "Permission denied (" + strings.Join(r.Methods, ",") + ")"
 	switch {
 	case r.Partial:
-		return s + ": the server accepted the key but requires another method too, and fleet logs in only with public keys"
+		return s + ": the server accepted the key but requires an additional method, and fleet supports only public key authentication"
 	case !slices.Contains(r.Methods, publicKey):
-		return s + ": the server does not allow public key authentication, and fleet logs in only with public keys"
+		return s + ": the server does not allow public key authentication, which is the only method that fleet supports"
 	case len(r.Unsigned) > 0:
 		return fmt.Sprintf("%s: the server accepts one of the keys, but signing with that key failed: %s", s, r.Unsigned[0])
 	case r.Keys == 0:

@@ -96,7 +96,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	}
 	v, _, _ := strings.Cut(strings.TrimSpace(string(r.Stdout)), "\n")
 	d := sdk.Detection{
-		Score: 100, Reason: "launchd; this plugin was not tested on a Mac yet", SparesSessions: true,
+		Score: 100, Reason: "launchd; this plugin has not been tested on a Mac yet", SparesSessions: true,
 		Logs: true, Version: v, Scopes: []sdk.Scope{sdk.ScopeUser},
 	}
 	if f.Privilege == sdk.PrivilegeRoot || f.Privilege == sdk.PrivilegeSudo {
@@ -118,7 +118,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	out := sdk.Rendered{Unit: j.Label, Caveats: []string{
 		"Even after an explicit stop, launchd starts the agent again at the next login or boot, but the agent then sends nothing to the plane.",
-		"This service manager was not tested on a Mac.",
+		"This service manager has not been tested on a Mac.",
 	}}
 	file := sdk.File{Mode: 0o644, Owner: s.User}
 	if s.Scope == sdk.ScopeSystem {
@@ -373,7 +373,7 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 // Linger returns sdk.ErrUnsupported in user scope, because launchd has no such setting.
 func (Manager) Linger(_ context.Context, _ sdk.Host, s sdk.Spec, _ bool) (sdk.Linger, error) {
 	if s.Scope != sdk.ScopeSystem {
-		return sdk.Linger{}, fmt.Errorf("%w: launchd has no lingering", sdk.ErrUnsupported)
+		return sdk.Linger{}, fmt.Errorf("%w: launchd does not support lingering", sdk.ErrUnsupported)
 	}
 	return sdk.Linger{Enabled: true}, nil
 }

@@ -31,7 +31,7 @@ const (
 func Describe(version string) sdk.Description {
 	return sdk.Description{
 		Name: "openrc", Version: version, Targets: []string{"linux"},
-		Summary:  "runs the agent as an OpenRC service of the system",
+		Summary:  "runs the agent as an OpenRC system service",
 		Commands: [][]string{{rcService, "*", "status"}},
 	}
 }
@@ -58,9 +58,9 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		}
 	}
 	if f.Privilege == sdk.PrivilegeNone {
-		return sdk.Detection{Reason: "OpenRC has only system scope, which needs root or sudo"}, nil
+		return sdk.Detection{Reason: "OpenRC supports only system scope, which requires root or sudo"}, nil
 	}
-	return sdk.Detection{Score: 100, Reason: "OpenRC has booted the machine", Scopes: []sdk.Scope{sdk.ScopeSystem}, SparesSessions: true, LatchAware: true}, nil
+	return sdk.Detection{Score: 100, Reason: "the machine was booted by OpenRC", Scopes: []sdk.Scope{sdk.ScopeSystem}, SparesSessions: true, LatchAware: true}, nil
 }
 
 // asRoot runs a command, and returns an error unless it succeeds.

@@ -86,7 +86,7 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 	}
 	switch {
 	case r.Exit == 0 && r.Truncated:
-		return nil, fmt.Errorf("%w: the crontab has more than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
+		return nil, fmt.Errorf("%w: the crontab is larger than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
 	case r.Exit == 0:
 		return splitLines(string(r.Stdout)), nil
 	case len(r.Stdout) == 0 && saysNone(string(r.Stderr)):
@@ -177,7 +177,7 @@ func writeCrontab(ctx context.Context, h sdk.Host, lines []string) (failed strin
 	if len(lines) > 0 {
 		c = sdk.Command{Argv: []string{"crontab", "-"}, Stdin: []byte(strings.Join(lines, "\n") + "\n")}
 		if len(c.Stdin) > sdk.MaxStdin {
-			return "", fmt.Errorf("%w: the crontab has more than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
+			return "", fmt.Errorf("%w: the crontab is larger than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
 		}
 	}
 	r, err := h.Run(ctx, c)

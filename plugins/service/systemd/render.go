@@ -201,7 +201,7 @@ func check(s sdk.Spec) error {
 	// Reject a latch path that ConditionPathExists cannot express. That setting takes an unquoted path: systemd
 	// removes white space at both ends, and a backslash at the end continues the line.
 	if s.Latch != strings.TrimSpace(s.Latch) || strings.HasSuffix(s.Latch, `\`) {
-		return bad("latch %q ends in white space or a backslash", s.Latch)
+		return bad("latch file path %q ends in white space or a backslash", s.Latch)
 	}
 	if s.Scope == sdk.ScopeSystem && strings.HasPrefix(s.RuntimeDir, "/run/") && path.Clean(s.RuntimeDir) != s.RuntimeDir {
 		return bad("runtime directory %q is not a clean path", s.RuntimeDir)

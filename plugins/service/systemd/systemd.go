@@ -38,7 +38,7 @@ import (
 func Describe(version string) sdk.Description {
 	return sdk.Description{
 		Name: "systemd", Version: version, Targets: []string{"linux"},
-		Summary: "runs the agent as a systemd unit of the account or of the system",
+		Summary: "runs the agent as a systemd user or system unit",
 		Commands: [][]string{
 			{"systemctl", "--version"},
 			{"systemctl", "is-system-running"},
@@ -94,7 +94,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		d.Scopes = append(d.Scopes, sdk.ScopeUser)
 		d.Reason = "systemd " + d.Version + ", user manager " + word
 	default:
-		d.Reason = "systemd " + d.Version + ", the user manager does not answer" + tailOf(user)
+		d.Reason = "systemd " + d.Version + ", the user manager is not responding" + tailOf(user)
 	}
 	if len(d.Scopes) > 0 {
 		d.Score = 100
