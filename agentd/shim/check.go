@@ -69,7 +69,7 @@ func (c Check) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.SessionExit, e
 	cmd.Wait() // the record says all that matters
 	switch {
 	case err != nil:
-		return exit, fmt.Errorf("agentd-shim ended with %v", cmd.ProcessState)
+		return exit, fmt.Errorf("agentd-shim terminated with %v", cmd.ProcessState)
 	case exit.Error != "":
 		return exit, errors.New(exit.Error)
 	}

@@ -26,7 +26,7 @@ const (
 	shutdownTakes = 90 * time.Second
 )
 
-var errEnded = errors.New("the command has ended")
+var errEnded = errors.New("the command has already exited")
 
 // job is a session's command together with every process that descends from it.
 //

@@ -85,9 +85,9 @@ func whyRefused(errno syscall.Errno, head []byte) string {
 	case errno == syscall.ETXTBSY:
 		return "the program cannot start while another process has it open for writing"
 	case errno == syscall.ENOEXEC && isBinary(head):
-		return "cannot execute this binary file: it is damaged, or made for another processor or operating system"
+		return "cannot execute this binary: it is damaged, or was built for another processor or operating system"
 	case errno == syscall.ENOENT && bytes.HasPrefix(head, []byte(elfMagic)):
-		return "the program needs " + loaderOf(head) + ", which is missing: it is made for another C library or processor"
+		return "the program needs " + loaderOf(head) + ", which is missing: it was built for another C library or processor"
 	case errno != syscall.ENOENT && errno != syscall.ENOEXEC && errno != syscall.EACCES:
 		return errno.Error()
 	}

@@ -39,7 +39,7 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
 	case !s.Basis.Fits():
-		return bad("the order's "basis" is too long")
+		return bad(`the order's "basis" is too long`)
 	case s.Window.Check() != nil:
 		return bad(`"window" must have the form 02:00-04:00`)
 	case s.Meeting && !s.Repair:

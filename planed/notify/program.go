@@ -32,7 +32,7 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, programTimeout, fmt.Errorf("it did not end within %s", programTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, programTimeout, fmt.Errorf("it did not exit within %s", programTimeout))
 	defer cancel()
 	var stderr firstBytes
 	cmd := exec.CommandContext(ctx, string(p))

@@ -13,10 +13,10 @@ import (
 
 // Errors returned when orders are added to a batch.
 var (
-	ErrPacing   = errors.New("a batch with this ID exists, and has other values of --canary, --parallel or --max-failed")
-	ErrRound    = errors.New("the batch is not in the round before this one")
-	ErrNotYours = errors.New("only an operator or an owner adds orders to the batch of another person")
-	ErrInBatch  = errors.New("the batch already has another order for this machine")
+	ErrPacing   = errors.New("a batch with this ID already exists with different values for --canary, --parallel or --max-failed")
+	ErrRound    = errors.New("the batch is not in the preceding round")
+	ErrNotYours = errors.New("only an operator or an owner can add orders to another user's batch")
+	ErrInBatch  = errors.New("the batch already has a different order for this machine")
 )
 
 const (

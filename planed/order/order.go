@@ -25,7 +25,7 @@ const (
 
 // Errors returned when an order is submitted or cancelled.
 var (
-	ErrTaken   = errors.New("the machine already has another order with this ID")
+	ErrTaken   = errors.New("the machine already has a different order with this ID")
 	ErrStarted = errors.New("the machine has already claimed the order")
 	ErrEnded   = errors.New("the order has already ended")
 )

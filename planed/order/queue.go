@@ -87,7 +87,7 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 	return append(b, e.Submitter...), nil
 }
 
-var errEntry = errors.New("an entry in the queue of orders is damaged")
+var errEntry = errors.New("an entry in the order queue is damaged")
 
 // UnmarshalBinary reads what MarshalBinary wrote.
 func (e *Entry) UnmarshalBinary(b []byte) error {

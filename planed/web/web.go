@@ -164,7 +164,7 @@ func (p *Pages) Handlers() map[string]http.Handler {
 		"GET /batches/{submitter}/{id}": p.bound(p.view("Batch", p.batch)),
 		"GET /releases":                 p.bound(p.view("Releases", p.releases)),
 		"GET /audit":                    p.bound(p.view("Audit", p.audit)),
-		"GET /persons":                  p.bound(p.view("Persons", p.persons)),
+		"GET /persons":                  p.bound(p.view("Users", p.persons)),
 		"GET " + pathStyle: p.bound(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/css; charset=utf-8")
 			w.Write(p.style)

@@ -78,7 +78,7 @@ func (d Dump) InGroups(ctx context.Context, f func([]Item) error) error {
 func DecodeOpen(key, value []byte) (machine string, e order.Entry, err error) {
 	n := len(key) - 8
 	if n < 0 {
-		return "", e, errors.New("a key in the queue of orders is damaged")
+		return "", e, errors.New("a key in the order queue is damaged")
 	}
 	e.Number = binary.BigEndian.Uint64(key[n:])
 	err = e.UnmarshalBinary(value)
