@@ -53,9 +53,9 @@ func TestForwardNamesBusyListener(t *testing.T) {
 		to   string
 		want string
 	}{
-		{t.Context(), busy, "does not accept connections"},
-		{late, strconv.Itoa(l.Addr().(*net.TCPAddr).Port), "does not accept connections"},
-		{t.Context(), filepath.Join(dir, "none"), "nothing listens"},
+		{t.Context(), busy, "is not accepting connections"},
+		{late, strconv.Itoa(l.Addr().(*net.TCPAddr).Port), "is not accepting connections"},
+		{t.Context(), filepath.Join(dir, "none"), "nothing is listening"},
 	} {
 		far, err := dialTarget(x.ctx, f, x.to)
 		if err == nil {

@@ -284,7 +284,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	cert[0].FullBytes, _ = asn1.Marshal(fields)
 	block.Bytes, _ = asn1.Marshal(cert)
 	answer.Chain, answer.IssuedAt = string(pem.EncodeToMemory(block)), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
-	if _, err := s.Certified(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "impossible date") {
+	if _, err := s.Certified(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "invalid date") {
 		t.Error(err)
 	}
 }

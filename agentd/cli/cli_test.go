@@ -59,7 +59,7 @@ func aCredential(t *testing.T, plane string) string {
 
 func TestRepeatedInstallSaysThatCredentialIsInstalled(t *testing.T) { // R6
 	data := filepath.Join(t.TempDir(), "data")
-	for _, want := range []string{"installed the credential of m_aaaaaaaaaaaaaaaaaaaaaaaaaa, generation 1\n", "is installed already\n"} {
+	for _, want := range []string{"installed the credential of m_aaaaaaaaaaaaaaaaaaaaaaaaaa, generation 1\n", "is already installed\n"} {
 		var errOut strings.Builder
 		exit := Main([]string{"agentd", "credential", "install", "--data", data, "--runtime", data},
 			command.IO{Stdin: strings.NewReader(aCredential(t, "https://plane.example")), Stdout: io.Discard, Stderr: &errOut, Getenv: os.Getenv}, "1")

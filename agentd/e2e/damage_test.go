@@ -176,7 +176,7 @@ func TestLatchesHoldUnlessMissing(t *testing.T) { // R29
 			m.startAndCheck()
 			return
 		}
-		if _, words, exit := m.agentd("", "run"); exit != 0 || !strings.Contains(words, "a person stopped") {
+		if _, words, exit := m.agentd("", "run"); exit != 0 || !strings.Contains(words, "a user stopped") {
 			t.Errorf("agentd run: exit %d: %s", exit, words)
 		}
 	})

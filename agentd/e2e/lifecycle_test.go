@@ -141,7 +141,7 @@ func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 		t.Fatal(err)
 	}
 	for _, when := range []string{"during the start", "before the start"} {
-		if _, errOut, exit := m.agentd("", "start", "--unless-stopped"); exit != 9 || !strings.Contains(errOut, "stopped by a person") {
+		if _, errOut, exit := m.agentd("", "start", "--unless-stopped"); exit != 9 || !strings.Contains(errOut, "stopped by a user") {
 			t.Errorf("stopped %s: exit %d: %s", when, exit, errOut)
 		}
 		if s := m.status(); s.State != "stopped" || !s.Latched || s.PID != 0 {

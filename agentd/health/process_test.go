@@ -38,8 +38,8 @@ func TestExitCodesAreThoseOfNagios(t *testing.T) {
 		"echo slow >&2; exit 1":           {State: "warning", Output: "slow\n"},
 		`printf '\377'; exit 2`:           {State: "critical", Output: "?"},
 		"exit 3":                          {State: "unknown"},
-		"exit 4":                          {State: "unknown", Reason: "it ended with exit status 4"},
-		"kill -KILL $$":                   {State: "unknown", Reason: "it ended with signal: killed"},
+		"exit 4":                          {State: "unknown", Reason: "it exited with status 4"},
+		"kill -KILL $$":                   {State: "unknown", Reason: "it was terminated by signal: killed"},
 		"yes | head -n 1000000 >&2; true": {State: "ok", Output: strings.Repeat("y\n", maxOutput/2)},
 	} {
 		if got := Execute(t.Context(), inShim(), script(t, text), "/", env); got != want {
@@ -67,7 +67,7 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 	}
 	defer pipe.Close()
 	cancel()
-	if got := <-outcome; got.State != "unknown" || !strings.Contains(got.Reason, "took longer") {
+	if got := <-outcome; got.State != "unknown" || !strings.Contains(got.Reason, "timed out after") {
 		t.Errorf("%+v", got)
 	}
 	io.Copy(io.Discard, pipe) // this returns when the child has ended

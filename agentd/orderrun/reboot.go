@@ -11,7 +11,7 @@ const inhibitedWithin = shutdownWithin - 5*time.Minute
 
 func (c *conductor) awaitBoot(ctx context.Context) {
 	if c.Boot != c.boot {
-		c.machine.say("the machine rebooted")
+		c.machine.say("the machine has booted")
 	} else if err := c.reboot(ctx); err != nil {
 		c.fail(ctx, exitUnverified, err)
 		return

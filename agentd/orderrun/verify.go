@@ -73,11 +73,11 @@ func (c *conductor) verify(ctx context.Context) {
 	case err != nil:
 		c.fail(ctx, exitUnverified, err)
 	case c.undoing():
-		c.end(wire.OrderUndone, "the change was undone")
+		c.end(wire.OrderUndone, "the change is undone")
 	default:
 		ofDepot := c.depotWarning(ctx)
 		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
-		c.machine.say("the change was verified")
+		c.machine.say("the change is verified")
 	}
 }
 

@@ -46,7 +46,7 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 		"base-tag":        {"fix/a", "v2", "hotfix fix/a", "from v2"},
 		"named-like-tag":  {"v2", "other", "two v2", "created the branch v2"},
 		"like-a-request":  {"pull/fix/login", "", "one pull/fix/login", "created"},
-		"unused-base":     {"other", "v1", "two other origin/other", "does not start at v1"},
+		"unused-base":     {"other", "v1", "two other origin/other", "was not created from v1"},
 		"missing-base":    {"fix", "none", "", "the base none is not"},
 		"missing-unused":  {"other", "none", "", "the base none is not"},
 		"option-as-base":  {"fix", "--orphan", "", "not a branch name"},

@@ -251,7 +251,7 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 	}{
 		"two methods":     {both, []string{"password", "keyboard-interactive", "does not allow public key authentication"}},
 		"one method":      {one, []string{"(keyboard-interactive)", "does not allow public key authentication"}},
-		"a second factor": {twofold, []string{"(keyboard-interactive)", "accepted the key but requires another method"}},
+		"a second factor": {twofold, []string{"(keyboard-interactive)", "accepted the key but requires an additional method"}},
 		"an unknown key":  {never, []string{"Permission denied (", "publickey", "password", "keyboard-interactive"}},
 	} {
 		conf := other(t, c.conf)

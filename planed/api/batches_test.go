@@ -91,13 +91,13 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 func TestBadBatchIsRefusedWhole(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for words, change := range map[string]func(*wire.BatchSubmission){
-		"not the ID of a batch": func(s *wire.BatchSubmission) { s.ID = "a/b" },
-		"between 0 and":         func(s *wire.BatchSubmission) { s.Pacing.Parallel = -1 },
-		"1 to 250 elements":     func(s *wire.BatchSubmission) { s.Orders = slices.Repeat(s.Orders, wire.MaxBatchPart) },
-		"encrypted with age":    func(s *wire.BatchSubmission) { s.Orders[1].Sealed = []byte("rm -rf /") },
-		"cannot wait":           func(s *wire.BatchSubmission) { s.Orders[1].Repair, s.Orders[1].Alone = true, true },
-		"not_before":            func(s *wire.BatchSubmission) { s.Orders[1].NotBefore = s.Orders[1].ExpiresAt },
-		"round before":          func(s *wire.BatchSubmission) { s.Round = 1 },
+		"not a batch ID":     func(s *wire.BatchSubmission) { s.ID = "a/b" },
+		"between 0 and":      func(s *wire.BatchSubmission) { s.Pacing.Parallel = -1 },
+		"1 to 250 elements":  func(s *wire.BatchSubmission) { s.Orders = slices.Repeat(s.Orders, wire.MaxBatchPart) },
+		"encrypted with age": func(s *wire.BatchSubmission) { s.Orders[1].Sealed = []byte("rm -rf /") },
+		"cannot wait":        func(s *wire.BatchSubmission) { s.Orders[1].Repair, s.Orders[1].Alone = true, true },
+		"not_before":         func(s *wire.BatchSubmission) { s.Orders[1].NotBefore = s.Orders[1].ExpiresAt },
+		"preceding round":    func(s *wire.BatchSubmission) { s.Round = 1 },
 	} {
 		sub := w.batchFor("up", w.id, w.mine)
 		change(&sub)

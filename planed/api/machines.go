@@ -42,7 +42,7 @@ func (a *API) machine(c *call) error {
 
 func notFound(err error, id string) error {
 	if errors.Is(err, store.ErrNotFound) {
-		return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no such machine: " + id}}
+		return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "there is no machine " + id}}
 	}
 	return err
 }

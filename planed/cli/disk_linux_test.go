@@ -43,7 +43,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	for range 3000 {
 		_, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex()})
 		if err != nil {
-			if f := fault.Of(err); f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "store cannot write") {
+			if f := fault.Of(err); f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cannot write to its store") {
 				t.Fatal(f.Msg)
 			}
 			if refused++; refused == 3 {

@@ -106,7 +106,7 @@ func TestServeRefusesUnusableGateToken(t *testing.T) { // R24, R26
 		t.Fatal(err)
 	}
 	refused("one line", append(serve, "--gate-token-secondary-file", file+".other")...)
-	refused("needs --gate-token-file", "serve", "--data", p.dir, "--gate-token-secondary-file", file)
+	refused("requires --gate-token-file", "serve", "--data", p.dir, "--gate-token-secondary-file", file)
 }
 
 // If a file cannot be used, the previous tokens stay in use. A token with a version

@@ -37,5 +37,5 @@ func TestSIGHUPReadsDatabasePassword(t *testing.T) {
 
 	dsn.Path = "/postgres"
 	succeed(t, os.WriteFile(file, []byte(dsn.String()), 0o600))
-	p.hangUp("needs a restart")
+	p.hangUp("requires a restart")
 }

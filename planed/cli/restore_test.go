@@ -227,7 +227,7 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	}
 	recovery := []string{"recover-owner", "--data", p.dir, "--lock-others"}
 	file, errOut, exit := planed(t, recovery...)
-	if exit != 0 || !strings.Contains(errOut, "Give each job that used such a token a new one") {
+	if exit != 0 || !strings.Contains(errOut, "Create a new token for each job that used one of them") {
 		t.Fatal(errOut)
 	}
 	invitation, err := os.ReadFile(strings.TrimSpace(file))

@@ -74,7 +74,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		code, words string
 	}{
 		"unsigned":          {wire.RotationRequest{Action: wire.RotationStart}, wire.CodeBadRequest, "signed statement"},
-		"nobody's key":      {begins(t, newKey(t), wire.NamespaceMaterial, p.moves(2, to)), wire.CodeConflict, "not the key of any person"},
+		"nobody's key":      {begins(t, newKey(t), wire.NamespaceMaterial, p.moves(2, to)), wire.CodeConflict, "does not belong to any user"},
 		"a member's key":    {begins(t, member, wire.NamespaceMaterial, p.moves(2, to)), wire.CodeConflict, "mo, who is not an owner"},
 		"login's namespace": {begins(t, key, wire.NamespaceLogin, p.moves(2, to)), wire.CodeBadRequest, "signature"},
 		"another plane's":   {begins(t, key, wire.NamespaceMaterial, other), wire.CodeConflict, "does not list"},

@@ -87,7 +87,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		return read(browser.PostForm(p.url+"/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {decision}}))
 	}
 	code, poll := apply()
-	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{"token": {token}, "code": {code}})); !strings.Contains(page, "Nobody has verified it") || !strings.Contains(page, "ops") {
+	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{"token": {token}, "code": {code}})); !strings.Contains(page, "They have not been verified") || !strings.Contains(page, "ops") {
 		t.Fatal(page)
 	}
 	if page := decide(code, "approve"); !strings.Contains(page, "Admitted") {

@@ -189,7 +189,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 		return c
 	}
 	sql := func(statement string) error { _, err := db.SQL(statement); return err }
-	refused(ToFile, o, "holds no plane")
+	refused(ToFile, o, "does not contain a plane")
 	stale, altering := copied(), o
 	altering.interrupt = func() error { return sql(`UPDATE record SET value = 'x' WHERE kind = 'log_text'`) }
 	refused(ToPostgres, altering, "log_text differs")

@@ -129,9 +129,9 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 	b.reach("orders", "exit code 3", click(`main a[href="/orders"]`))
 
 	b.reach("code", "Code on the machine", click(`nav a[href="/approve"]`))
-	b.reach("review", "Nobody has verified it", enter("#code", s.waiting(box)), click("button.main"))
-	b.reach("denied", "The machine was refused", click("[value=deny]"))
-	b.reach("review", "Nobody has verified it", enter("#code", s.waiting(box)), click("button.main"))
+	b.reach("review", "They have not been verified", enter("#code", s.waiting(box)), click("button.main"))
+	b.reach("denied", "The machine was denied", click("[value=deny]"))
+	b.reach("review", "They have not been verified", enter("#code", s.waiting(box)), click("button.main"))
 	b.reach("admitted", "belongs to you", enter("#name", "till-1"), enter("#labels", "env=shop"), click("[value=approve]"))
 	b.reach("new-machine", "till-1", click("main a"))
 	b.reach("shop", "till-1", click(`dd a[href$="shop"]`))

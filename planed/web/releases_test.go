@@ -67,7 +67,7 @@ func TestPagesShowRelease(t *testing.T) {
 	must(t, err)
 	b := s.signedIn("dana")
 	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "till for role=kiosk The last good version is v4", "4 failed kiosk-003 no version; v4: exit code 1 in the verify phase, undone",
-		"1 unhealthy kiosk-007 v4 3 behind (2 absent) kiosk-001 no version, absent; v4: waiting", "kiosk-100 no version; no order 2 current", "by the plane's labels")
+		"1 unhealthy kiosk-007 v4 3 behind (2 absent) kiosk-001 no version, absent; v4: waiting", "kiosk-100 no version; no order 2 current", "by the labels stored at the plane")
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release till=v4 role=kiosk active")
 	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
 	overview := b.do("GET", "/", nil)

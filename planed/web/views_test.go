@@ -86,7 +86,7 @@ func TestOverviewBeginsWithTrouble(t *testing.T) {
 	b.do("GET", "/", nil).shows(t, 200, "There are no machines yet")
 	s.smallFleet()
 	b.do("GET", "/", nil).shows(t, 200, "5 of 7 machines accept work",
-		"Needs attention Silent 1 kiosk-2 last check 25m ago Blocked 1 db-1 disk_floor Failed orders 1 backup on laptop exit code 3",
+		"Needs attention Silent 1 kiosk-2 last check-in 25m ago Blocked 1 db-1 disk_floor Failed orders 1 backup on laptop exit code 3",
 		"env=prod 3 db-1 disk_floor web-1 ready web-2 ready env=shop 3", "Others 1 laptop ready")
 	b.do("GET", "/?by=role", nil).shows(t, 200, "role=web 2 web-1 ready web-2 ready")
 	_, err := s.store.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
@@ -96,7 +96,7 @@ func TestOverviewBeginsWithTrouble(t *testing.T) {
 		return st.Start(rotation.Begin{By: "person:dana"}, s.clock.Now())
 	})
 	must(t, err)
-	b.do("GET", "/", nil).shows(t, 200, "Stragglers of a rotation", "fleet rotate gate --status")
+	b.do("GET", "/", nil).shows(t, 200, "Not yet rotated", "fleet rotate gate --status")
 }
 
 func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
@@ -183,7 +183,7 @@ func TestMachinePageShowsFactsAsUnverified(t *testing.T) { // R44
 	s := newSite(t)
 	b := s.browser()
 	b.signIn("dana")
-	b.do("GET", "/machines/"+s.running("box", "prod"), nil).shows(t, 200, "Nobody has verified it. app &lt;script&gt;")
+	b.do("GET", "/machines/"+s.running("box", "prod"), nil).shows(t, 200, "They have not been verified. app &lt;script&gt;")
 }
 
 func TestOverviewNamesFailedVersionsAndHealthChecks(t *testing.T) {

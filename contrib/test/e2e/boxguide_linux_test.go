@@ -18,7 +18,7 @@ chmod +x long-job; git -c protocol.file.allow=always submodule -q add ../lib.git
 // repairPrepare follows both hints for a prepare script that fails, and then the hint for kept work.
 const repairPrepare = `echo 'test ! -e broken' | fleet workspace create box trial --prepare -
 fleet exec box -w trial -- touch broken
-enter=$(fleet exec box -w trial -- true 2>&1 | sed -n 's/.*without the script, run: //p')
+enter=$(fleet exec box -w trial -- true 2>&1 | sed -n 's/.*without running it, run: //p')
 echo 'rm broken; exit' | sh -c "$enter"
 fleet exec box -w trial -- touch broken
 echo true | fleet workspace create box trial --prepare -

@@ -159,7 +159,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	// Enrolling does not remove the latch (R29).
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
-	if err := <-w.enroll(h, "dana").done; err == nil || !strings.Contains(w.sh(h, "dana", "cat enroll.err"), "a person stopped it") {
+	if err := <-w.enroll(h, "dana").done; err == nil || !strings.Contains(w.sh(h, "dana", "cat enroll.err"), "a user stopped it") {
 		t.Errorf("want an error that a person stopped the agent, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
 	if m := w.show("box"); m.Lifecycle.State != wire.LifecycleStopped {

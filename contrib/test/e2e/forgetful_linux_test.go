@@ -42,7 +42,7 @@ mount -t overlay ram -o lowerdir=`+systemData+`,upperdir=/run/ram/u,workdir=/run
 
 	generation := w.show("kiosk").Credential.Generation
 	w.fails(9, "its next boot would lock it out", "rotate", "kiosk")
-	if r := w.run("fleet", "signers", "add", "kiosk", "--key", w.saveScript("ira.pub", public)); r.exit == 0 || !strings.Contains(r.err, "the next boot would undo") {
+	if r := w.run("fleet", "signers", "add", "kiosk", "--key", w.saveScript("ira.pub", public)); r.exit == 0 || !strings.Contains(r.err, "would be lost at the next reboot") {
 		t.Errorf("adding a signer: %s", r)
 	}
 	w.fails(9, "the next boot would undo", "rollback", "kiosk")
@@ -73,7 +73,7 @@ func TestInstallInMemoryWarnsAndRemovalOfKeyFails(t *testing.T) {
 	w.wantSequence(fmt.Sprint(doc.Steps), "the next boot will undo this installation", "partition that stays")
 	const agentd = systemData + "/current/agentd signers "
 	out := w.sh(h, "dana", agentd+"rm $("+agentd+"ls | cut -d' ' -f1) 2>&1; echo exit $?; "+agentd+"ls")
-	if !strings.Contains(out, "brings removed keys back") || !strings.HasSuffix(strings.TrimSpace(out), "exit 9") {
+	if !strings.Contains(out, "restores any removed keys") || !strings.HasSuffix(strings.TrimSpace(out), "exit 9") {
 		t.Errorf("the removal must happen, and fail:\n%s", out)
 	}
 }
@@ -88,7 +88,7 @@ func TestPlaneNoticesDiskThatHasForgotten(t *testing.T) {
 	if err := h.Reboot(ctx); err != nil {
 		t.Fatal(err)
 	}
-	w.awaitDiskWarning("the last boot has undone")
+	w.awaitDiskWarning("the last reboot discarded")
 }
 
 func TestRepairRemountsReadOnlyDisk(t *testing.T) { // R38

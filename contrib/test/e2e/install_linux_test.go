@@ -388,7 +388,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then
-	w.fails(9, "stopped by a person", "restart", "box")
+	w.fails(9, "stopped by a user", "restart", "box")
 	w.sh(h, "dana", "ls "+dataGlob+"/latch && ! pgrep -x agentd")
 	w.must("fleet", "start", "box")
 	w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)

@@ -47,9 +47,9 @@ func TestFilesOfRootCauseWarningWithRemedy(t *testing.T) {
 	w.must("fleet", use...)
 	w.fails(0, "some files of the order remain", "run", "till", "--file", w.saveScript("app", "x"), "--",
 		"sudo", "sh", "-c", "mkdir -p unpacked/root && touch unpacked/big && mount --bind /srv/data unpacked/root")
-	_, remedy, _ := strings.Cut(w.must("fleet", "probe", "till"), "unmount what is mounted there, and run: fleet ")
+	_, remedy, _ := strings.Cut(w.must("fleet", "probe", "till"), "unmount anything that is mounted there, then run: fleet ")
 	remedy, _, _ = strings.Cut(remedy, "\n")
-	w.fails(9, "cannot remove all that orders have left", "run", "till", "--", "sh", "-c", `"$FLEET_AGENTD" uninstall`)
+	w.fails(9, "cannot remove some files left behind by orders", "run", "till", "--", "sh", "-c", `"$FLEET_AGENTD" uninstall`)
 
 	w.fails(9, "/unpacked/root is a mount point", strings.Fields(remedy)...)
 	w.sh(h, "root", "test -e /srv/data/db && umount ~dana/.local/share/fleet-agent/*/sessions/*/files/unpacked/root")

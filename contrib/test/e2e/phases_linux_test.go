@@ -63,7 +63,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	back := w.saveScript("back.sh", `sudo nft delete table inet "$1" && echo mended`)
 	r := w.fails(1, "undone, because the machine did not reach the plane", "run", "kiosk", "--id", "firewall", "--script", cut, "--undo", back, "--within", "15s", "--", "strict")
 	w.wantSequence(r.out, "cut\n", "mended\n")
-	w.wantSequence(r.err, "has not reached the plane within 15s", "the change is undone")
+	w.wantSequence(r.err, "did not reach the plane within 15s", "the change is undone")
 	if o := w.order("kiosk/firewall"); o.Code != wire.OrderUndone || o.Phase != wire.PhaseVerify {
 		t.Errorf("the plane has %+v", o)
 	}
@@ -290,7 +290,7 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	back := now.saveScript("back.sh", "echo back")
 	now.must("fleet", "run", "box", "--id", "change", "--detach", "--undo", back, "--", "sh", "-c", "until [ -e go ]; do sleep 0.1; done; exit 7")
 	now.awaitPhase("change", wire.PhaseScript)
-	now.fails(9, "an order with phases has not ended", "rollback", "box")
+	now.fails(9, "a multi-phase order is still in progress", "rollback", "box")
 
 	t.Log("the released plane and client take an undone order for a failure")
 	now.stopPlane()

@@ -141,7 +141,7 @@ for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -
 	laptop.shows("by dana (SHA256:", "order", "show", "prices")
 	laptop.shows("tea 3", "order", "output", "prices")
 
-	w.setup(server, 0, "none, because somebody has logged in", url)
+	w.setup(server, 0, "none, because a user has already logged in", url)
 	w.setup(server, 9, "which is in use", url+":8443")
 }
 
@@ -151,8 +151,8 @@ func TestSetupAndLoginOnBadDay(t *testing.T) {
 	server := w.freshServer(lab.HostSpec{})
 	url := "--url https://" + server.Addr()
 	w.setup(server, 2, "must be https://HOST", "--url http://"+server.Addr())
-	w.setup(server, 9, "planed cannot have port 22\nanother port in --url", url+":22")
-	w.setup(server, 9, "depotd cannot have port 22", url+" --depot-url https://"+server.Addr()+":22")
+	w.setup(server, 9, "planed cannot use port 22\nanother port in --url", url+":22")
+	w.setup(server, 9, "depotd cannot use port 22", url+" --depot-url https://"+server.Addr()+":22")
 	w.nothing(server, "root", "ls -A /var/lib/fleet; ls -d /etc/fleet-depot 2>/dev/null")
 	if out := w.sh(server, "dana", "planed setup "+url+" 2>&1 || true"); !strings.Contains(out, "with sudo") {
 		t.Errorf("without root: %s", out)
@@ -223,7 +223,7 @@ func TestSetupRefusesHostWithoutSystemd(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	server := w.freshServer(lab.HostSpec{NoSystemd: true})
-	w.setup(server, 9, "needs systemd\nplaned init", "--url https://"+server.Addr())
+	w.setup(server, 9, "requires systemd\nplaned init", "--url https://"+server.Addr())
 }
 
 func TestSetupSharesPort443ThroughNginx(t *testing.T) {
@@ -246,12 +246,12 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 	w.sh(server, "root", "systemctl unmask nginx; systemctl start nginx")
 	longest := strings.Repeat(strings.Repeat("d", 61)+".", 4) + "tests"
 	w.sh(server, "root", "echo "+server.Addr()+" "+longest+" >>/etc/hosts")
-	w.setup(server, 0, "passes port 443 to both by name", "--url https://fleet.test --depot-url https://"+longest)
+	w.setup(server, 0, "forwards port 443 to both services by host name", "--url https://fleet.test --depot-url https://"+longest)
 	const lowLimit = `grep -h 'open files  *1024 ' /proc/$(cat /run/nginx.pid)/limits || true`
 	w.nothing(server, "root", lowLimit)
 	w.sh(server, "root", "systemctl restart nginx")
 	w.nothing(server, "root", lowLimit)
-	w.setup(server, 0, "passes port 443 to both by name", urls)
+	w.setup(server, 0, "forwards port 443 to both services by host name", urls)
 	before := w.sh(server, "root", servicePIDs)
 	w.setup(server, 0, "already running at https://depot.test", "--url https://fleet.test")
 	if after := w.sh(server, "root", servicePIDs); after != before {

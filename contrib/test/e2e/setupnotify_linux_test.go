@@ -30,7 +30,7 @@ func TestSetupTurnsOnNotifications(t *testing.T) {
 	w.sh(server, "dana", "cd; echo http://"+hook+"/ >webhook; echo lentils >password")
 	w.setup(server, 0, "sent a test message", "--webhook-file webhook")
 	hear(`"event":"plane.test"`)
-	w.setup(server, 1, "keeps its former settings", mail+" --smtp-password-file password") // this mail server has no TLS
+	w.setup(server, 1, "keeps its previous settings", mail+" --smtp-password-file password") // this mail server has no TLS
 
 	// A restore brings back the settings, a credential, and a file that a variable names.
 	w.sh(server, "root", `set -e; cd /home/dana; mkdir /etc/own; echo a >/etc/own/credential; echo b >/etc/own/netrc; echo c >/run/own

@@ -345,7 +345,7 @@ func (team *teamOfThree) hostileRepositoryChangesNothing() {
 	mo.fails(255, "no SSH destination", "exec", "sleeper", "--", "true")
 	mo.must("fleet", "team", "use", mo.checkout, "--team-admin", admin, "-i", mo.key)
 	r := mo.fails(9, "the depot does not have the team's list", "team", "sync")
-	if !strings.Contains(r.err, "the machine refuses the list") || !strings.Contains(r.err, "0 ok, 3 failed") {
+	if !strings.Contains(r.err, "the machine rejected the member list") || !strings.Contains(r.err, "0 ok, 3 failed") {
 		team.t.Errorf("want a refusal from each machine: %s", r)
 	}
 	team.wantIraNowhere()

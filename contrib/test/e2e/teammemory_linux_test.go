@@ -35,7 +35,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	ci.env = append(ci.env, "FLEET_TEAM="+w.dir+"/team", "FLEET_TOKEN_FILE="+w.dir+"/ci.token", "FLEET_TEAM_PIN="+mo.status().Pin)
 	w.must("fleet", "team", "sync")
 	ci.fails(1, "", "run", "kiosk", "--id", "build", "--file", w.saveScript("build.txt", "v2"), "--script", allowed)
-	ci.fails(125, "may not bring", "run", "kiosk", "--id", "guarded", "--file", w.saveScript("os.py", ""), "--script", allowed)
+	ci.fails(125, "may not send", "run", "kiosk", "--id", "guarded", "--file", w.saveScript("os.py", ""), "--script", allowed)
 	ci.fails(1, "", "run", "kiosk", "--id", "left", "--script", allowed)
 	ci.fails(3, "not_allowed", "run", "kiosk", "--id", "beyond", "--", "id")
 	if o := mo.order("ci:build"); o.Submitter != "dana" || o.By() != "token:ci" || o.Signer != "ci" {
@@ -44,7 +44,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	mo.fails(9, "may not run this command", "order", "retry", "beyond")
 	mo.must("fleet", "run", "kiosk", "--", "sh", "-c", "touch ~/may-deploy")
 	mo.must("fleet", "order", "retry", "build", "--wait")
-	mo.fails(125, "may not bring", "order", "retry", "guarded", "--wait")
+	mo.fails(125, "may not send", "order", "retry", "guarded", "--wait")
 
 	w.must("fleet", "team", "rm", "ci")
 	mo.says("since removed", "order", "show", "left")

@@ -196,7 +196,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then
 	for _, verb := range []string{"update", "rollback", "restart"} {
-		w.fails(9, "stopped by a person", verb, "box")
+		w.fails(9, "stopped by a user", verb, "box")
 		if got := w.sh(h, "dana", "ls "+dataGlob+"/latch >/dev/null && echo latched; pgrep -x agentd || true"); got != "latched\n" {
 			t.Errorf("fleet %s removed the latch or started the agent: %q", verb, got)
 		}

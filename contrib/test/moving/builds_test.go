@@ -151,7 +151,7 @@ func TestMachinesDownloadOnlyWhatHasChanged(t *testing.T) { // R53
 	if err := programs.WriteExecutable(w.patchesProgram, []byte("#!/bin/sh\nexec /bin/cat \"$2\"\n")); err != nil {
 		t.Fatal(err)
 	}
-	w.wantWords(publish("v5", "--all"), "the result is not the archive that the order names")
+	w.wantWords(publish("v5", "--all"), "the patched archive does not match the one in the order")
 	w.wantDownload("shop", whole, 2*whole)
 	w.wantDownload("pilot", whole, 2*whole)
 

@@ -117,7 +117,7 @@ func TestWrongSetupIsExplained(t *testing.T) {
 	w.write(c.dir+".dsn", strings.Replace(dsn, "@", "x@", 1))
 	w.fails("password", c.args()...)
 	w.write(c.dir+".dsn", pgtest.NewDatabase(t).DSN())
-	w.fails("holds no plane", c.args()...)
+	w.fails("does not contain a plane", c.args()...)
 	w.must("planed", "init", "--data", w.dir+"/other", "--url", w.url, "--owner", "ola")
 	w.migrate(w.dir+"/other", c.dir+".dsn")
 	w.fails("another plane", c.args()...)
