@@ -83,7 +83,6 @@ several machines, one document has the result and the output of each, as for fle
 			opts.variables.Flags(),
 			command.Flags{
 				fanout.GroupFlag(&opts.group),
-				command.Bool(&opts.quiet, "quiet", "print no summary unless a machine fails, as for cron").Alias("q"),
 				command.Duration(&opts.timeout, "timeout", 0, "end the command after `D`; 0 means no limit"),
 			},
 			command.Flags{
@@ -92,7 +91,7 @@ several machines, one document has the result and the output of each, as for fle
 				opts.detachKey.Flag(),
 				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
 			}.For("leaving and returning"),
-			execSpec.Flags(),
+			execSpec.Flags().With(command.Bool(&opts.quiet, "quiet", "print no summary unless a machine fails, as for cron").Alias("q")).For(fanout.ManyMachines),
 		),
 		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runExec(ctx, c, via, opts) }),
