@@ -45,7 +45,7 @@ SMALL     = $(NO_INLINE:%=-gcflags '%=-l -dwarf=false') -ldflags '$(LDFLAGS) -fu
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-all test-releases test-quick test-portable test-32bit e2e lint vulncheck bench load fuzz packages release install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-quick test-portable test-32bit e2e lint vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -123,7 +123,11 @@ demo: ## show the main job: as root on Linux on two hosts of its own, otherwise 
 	@contrib/setup.sh demo
 	@$(MAKE) --no-print-directory artifact-$(NATIVE)
 	$(BUILD) -o .cache/demo/ ./contrib/demo/terminal ./contrib/test/lab/cmd/loopback $(if $(filter linux-%,$(NATIVE)),./contrib/test/lab/cmd/lab)
-	contrib/demo/demo.sh
+	contrib/demo/demo.sh $(DEMO_PIPE)
+
+recording: ## run the demo as root, and record the rollout and the shell for the README
+	$(BUILD) -o .cache/demo/ ./contrib/demo/record
+	@$(MAKE) --no-print-directory demo DEMO_PIPE='2>&1 | .cache/demo/record docs/demo.svg'
 
 test: ## run the unit tests, the scripts and one end-to-end test; needs no root
 	contrib/test/run.sh first

@@ -225,7 +225,7 @@ update_beside_job() {
 }
 
 shell_through_nat() {
-  say "Open a shell on it. Both sides dial the depot, and SSH runs over the two streams"
+  say "Open a shell on the kiosk, which has no sshd and no open port. The depot relays the connection"
   printf '$ fleet shell kiosk --name work\n'
   : >"$dir/terminal"
   { # types each line at its prompt
@@ -239,7 +239,7 @@ shell_through_nat() {
     wait_for "the detach" grep -q 'to return' "$dir/terminal"
   } | on_terminal fleet shell kiosk --name work
 
-  say "Ctrl-\\ has left the shell in the middle of a question. Find the session, return, and answer"
+  say "Ctrl-\\ detached in the middle of a question. Find the session, reattach, and answer"
   printf '$ fleet sessions kiosk --running\n'
   on_terminal fleet sessions kiosk --running </dev/null
   printf '$ fleet attach kiosk work\n'
@@ -278,7 +278,7 @@ echo "\$1" >version
 echo "installed \$1"
 END
   cat >healthy.sh <<END
-if grep -q v2 $site/version; then echo "the till does not answer"; exit 1; fi
+if grep -q v2 $site/version; then echo "health check failed"; exit 1; fi
 END
   cat >back.sh <<END
 cp $site/previous $site/version
@@ -287,7 +287,7 @@ END
   run tail deploy.sh healthy.sh back.sh
   run fleet run --all --id v1 --script deploy.sh --verify healthy.sh -- v1
 
-  say "v2 is broken. The canary takes it back by itself, and no other machine begins"
+  say "v2 is broken. The canary rolls it back, and no other machine starts the rollout"
   if run fleet run --all --id v2 --canary 1 --script deploy.sh --verify healthy.sh --within 4s --undo back.sh -- v2; then
     echo "demo: the broken version has succeeded" >&2
     exit 1

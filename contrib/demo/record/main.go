@@ -1,0 +1,103 @@
+// Record turns a part of the demo's output into the animated terminal in the README. It reads the output as the demo
+// prints it, and writes an SVG image to the file that its argument names.
+package main
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"html"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// The recording begins with the first of these comments of the demo, and stops before the second.
+const firstLine, afterLastLine = "# v2 is broken", "# Ctrl-"
+
+const (
+	columns               = 112
+	charWidth, lineHeight = 7.8, 17 // in pixels
+	margin                = 16
+	// Pauses between lines are clamped to this range.
+	shortestPause, longestPause = 250 * time.Millisecond, 1500 * time.Millisecond
+	finalPause                  = 8 * time.Second
+)
+
+type line struct {
+	text string
+	at   time.Duration
+}
+
+func main() {
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: demo.sh 2>&1 | record FILE")
+		os.Exit(2)
+	}
+	lines, err := record(io.TeeReader(os.Stdin, os.Stdout))
+	if err == nil {
+		err = os.WriteFile(os.Args[1], []byte(draw(lines)), 0o644)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "record:", err)
+		os.Exit(1)
+	}
+}
+
+// record reads all input, so that the demo can finish and clean up.
+func record(input io.Reader) (lines []line, err error) {
+	var at time.Duration
+	var previous time.Time
+	recording, complete := false, false
+	scanner := bufio.NewScanner(input)
+	for scanner.Scan() {
+		screen := ansi.NewScreen(0, 0)
+		screen.Scan(scanner.Bytes())
+		text := strings.TrimSpace(string(screen.Text()))
+		complete = complete || (recording && strings.HasPrefix(text, afterLastLine))
+		recording = !complete && (recording || strings.HasPrefix(text, firstLine))
+		if !recording || text == "" {
+			continue
+		}
+		at += min(max(time.Since(previous), shortestPause), longestPause)
+		previous = time.Now()
+		if strings.HasPrefix(text, "# ") && lines != nil {
+			lines = append(lines, line{"", at})
+		}
+		for row := range slices.Chunk([]rune(text), columns) {
+			lines = append(lines, line{string(row), at})
+		}
+	}
+	if !complete {
+		err = errors.New("the demo did not show the rollout and the shell; run it as root on Linux")
+	}
+	return lines, errors.Join(err, scanner.Err())
+}
+
+// draw returns an image that shows all lines if the viewer does not animate it.
+func draw(lines []line) string {
+	total := lines[len(lines)-1].at + finalPause
+	var svg strings.Builder
+	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="%.0f" height="%d" font-family="monospace" font-size="13" xml:space="preserve">`+"\n",
+		columns*charWidth+2*margin, len(lines)*lineHeight+2*margin)
+	svg.WriteString(`<rect width="100%" height="100%" rx="6" fill="#1c2128"/>` + "\n")
+	for i, l := range lines {
+		fmt.Fprintf(&svg, `<text x="%d" y="%d" fill="%s">%s<animate attributeName="opacity" calcMode="discrete" values="0;1" keyTimes="0;%.3f" dur="%.1fs" repeatCount="indefinite"/></text>`+"\n",
+			margin, margin+(i+1)*lineHeight-4, colorOf(l.text), html.EscapeString(l.text), l.at.Seconds()/total.Seconds(), total.Seconds())
+	}
+	return svg.String() + "</svg>\n"
+}
+
+func colorOf(text string) string {
+	switch {
+	case strings.HasPrefix(text, "# "):
+		return "#909dab"
+	case strings.HasPrefix(text, "$ "):
+		return "#8ddb8c"
+	}
+	return "#e6edf3"
+}
