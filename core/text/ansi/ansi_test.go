@@ -40,7 +40,10 @@ func TestTitlesAndAlerts(t *testing.T) {
 		"\x1b]9;May I?\a\a":                {"", "May I?"},
 		"\x1b]9;4;1;50\a":                  {"", ""},
 		"\x1b]777;notify;Build;done\x1b\\": {"", "Build: done"},
-		"\x1b]777;precmd\a":                {"", ""},
+		"\x1b]99;d=0;Agent\a\x1b]99;p=body:e=1;SGk=\a": {"", "Agent: Hi"},
+		"\x1b]99;d=0;Agent\a":                          {"", ""},
+		"\x1b]99;i=1:p=?;\a":                           {"", ""},
+		"\x1b]777;precmd\a":                            {"", ""},
 	} {
 		if got := scanned(output); [2]string{got.Title, got.Alert} != want {
 			t.Errorf("%q: got %q and %q, want %q", output, got.Title, got.Alert, want)

@@ -25,6 +25,12 @@ type Modes struct {
 	mainKeys, alternateKeys keyStack
 }
 
+// IsAlternate reports whether the alternate screen is in use, as by a full-screen program.
+func (m *Modes) IsAlternate() bool { return m.alternate != 0 }
+
+// wraps reports whether text continues in the next row after the last column.
+func (m *Modes) wraps() bool { return !m.changed[slices.Index(switches[:], 7)] }
+
 // apply interprets a control sequence.
 func (m *Modes) apply(parameters []byte, final byte) {
 	var marker byte

@@ -4,13 +4,14 @@
 // The invariant: after any output, Modes.Reset takes a terminal to its default modes, and Modes.Set takes it back.
 // It does not matter how the output is split into writes, and a Tracker's memory is bounded.
 //
-// The package is not a terminal emulator. It knows neither the cursor's position nor the text on the screen.
+// A Tracker is cheap enough for live output. It knows neither the cursor's position nor the text; a Screen adds those.
 package ansi
 
 import (
 	"bytes"
 	"cmp"
-	"strconv"
+	"encoding/base64"
+	"slices"
 	"strings"
 )
 
@@ -22,6 +23,7 @@ const (
 
 	bell       = 0x07
 	substitute = 0x1a
+	del        = 0x7f
 )
 
 // maxSequence is how many bytes of a sequence a Tracker keeps. It cuts longer titles and notifications.
@@ -49,6 +51,7 @@ type Tracker struct {
 
 	state    parserState
 	sequence []byte // without its introducer
+	unsent   string // the text of a kitty notification whose last part is still to come
 }
 
 // InSequence reports whether the output so far ends inside an escape sequence.
@@ -135,14 +138,39 @@ func (t *Tracker) endString() {
 		t.Alert = cmp.Or(text, Bell)
 	case code == "777" && first == "notify":
 		t.Alert = cmp.Or(strings.Replace(rest, ";", ": ", 1), Bell)
+	case code == "99":
+		t.addNotificationPart(strings.Split(first, ":"), rest)
+	}
+}
+
+// addNotificationPart reads one sequence of kitty's notification protocol, which sends the title and the body separately.
+func (t *Tracker) addNotificationPart(metadata []string, payload string) {
+	has := func(item string) bool { return slices.Contains(metadata, item) }
+	if has("p=?") || has("p=close") || has("p=alive") {
+		return
+	}
+	if has("e=1") {
+		decoded, _ := base64.StdEncoding.DecodeString(payload) // of a cut sequence, the start is still decoded
+		payload = strings.ToValidUTF8(string(decoded), "")
+	}
+	isText := payload != "" && !has("p=icon") && !has("p=buttons")
+	if isText && len(t.unsent) < maxSequence {
+		t.unsent = strings.TrimPrefix(t.unsent+": "+payload, ": ")
+	}
+	if !has("d=0") {
+		t.Alert = cmp.Or(t.unsent, Bell)
+		t.unsent = ""
 	}
 }
 
 // number returns the value of a parameter, or 0 if it is missing or invalid.
 func number(parameter string) int {
-	n, err := strconv.ParseUint(parameter, 10, 24)
-	if err != nil {
-		return 0
+	n := 0
+	for _, digit := range []byte(parameter) {
+		n = 10*n + int(digit-'0')
+		if digit-'0' > 9 || n >= 1<<24 {
+			return 0
+		}
 	}
-	return int(n)
+	return n
 }

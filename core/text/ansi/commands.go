@@ -1,0 +1,246 @@
+package ansi
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strings"
+)
+
+const tabWidth = 8
+
+// scanControl reads a control character, or a byte of an escape sequence.
+func (s *Screen) scanControl(b byte) {
+	before := s.tracker.state
+	wasAlternate := s.tracker.Modes.IsAlternate()
+	s.tracker.scanByte(b)
+	switch {
+	case !s.tracker.InSequence():
+		s.sequenceSize = 0
+	case b == Escape:
+		s.sequenceSize = 1
+	default:
+		s.sequenceSize++
+	}
+	switch {
+	case before == inCommand, before == inString:
+	case b < ' ':
+		s.control(b)
+	case s.tracker.InSequence(), len(s.tracker.sequence) >= maxSequence:
+	case before == afterEscape:
+		s.escape(string(s.tracker.sequence), b)
+	case s.tracker.Modes.IsAlternate() && !wasAlternate:
+		s.alternate = grid{rows: make([]row, s.rows), cursor: s.main.cursor}
+	case !bytes.ContainsFunc(s.tracker.sequence, isNotParameter):
+		s.command(string(s.tracker.sequence), b)
+	}
+}
+
+// isNotParameter matches the bytes that make a control sequence private, or select a function that moves no text.
+func isNotParameter(c rune) bool { return c < '0' || c > ';' }
+
+func (s *Screen) control(b byte) {
+	cursor := &s.grid().cursor
+	switch b {
+	case '\r':
+		cursor.col = 0
+	case '\n', '\v', '\f':
+		s.lineFeed()
+		if s.ImpliesReturn {
+			cursor.col = 0
+		}
+	case '\b':
+		cursor.col = max(cursor.col-1, 0)
+	case '\t':
+		next := min(cursor.col-cursor.col%tabWidth+tabWidth, s.cols-1)
+		cursor.col = max(cursor.col, next)
+	}
+}
+
+// escape executes an escape sequence other than a control sequence or a string.
+func (s *Screen) escape(intermediate string, final byte) {
+	g := s.grid()
+	switch {
+	case intermediate == "(":
+		s.lineDrawing = final == '0'
+	case intermediate != "":
+	case final == '7':
+		s.command("", 's')
+	case final == '8':
+		s.command("", 'u')
+	case final == 'D':
+		s.lineFeed()
+	case final == 'E':
+		s.lineFeed()
+		g.cursor.col = 0
+	case final == 'M' && g.cursor.row == s.top:
+		insertRows(g.rows[s.top:s.bottom+1], 1)
+	case final == 'M':
+		g.cursor.row = max(g.cursor.row-1, 0)
+	case final == 'c':
+		s.command("", 'r')
+		s.eraseScreen()
+		s.pen = style{}
+		s.lineDrawing = false
+	}
+}
+
+// command executes a control sequence.
+func (s *Screen) command(parameters string, final byte) {
+	if final == 'm' {
+		s.pen.apply(parameters)
+		return
+	}
+	g := s.grid()
+	firstText, rest, _ := strings.Cut(parameters, ";")
+	first, second := number(firstText), number(nth(rest, ";", 0))
+	count := max(first, 1)
+	switch final {
+	case 'A':
+		s.moveRows(-count, g.cursor.col)
+	case 'B', 'e':
+		s.moveRows(count, g.cursor.col)
+	case 'E':
+		s.moveRows(count, 0)
+	case 'F':
+		s.moveRows(-count, 0)
+	case 'C', 'a':
+		s.moveTo(g.cursor.row, g.cursor.col+count)
+	case 'D':
+		s.moveTo(g.cursor.row, g.cursor.col-count)
+	case 'G', '`':
+		s.moveTo(g.cursor.row, count-1)
+	case 'd':
+		s.moveTo(count-1, g.cursor.col)
+	case 'H', 'f':
+		s.moveTo(count-1, second-1)
+	case 's':
+		g.saved = position{g.cursor.row, min(g.cursor.col, s.cols-1)}
+		g.hasSaved = true
+	case 'u':
+		s.moveTo(g.saved.row, g.saved.col)
+	case 'r':
+		s.setRegion(count-1, min(cmp.Or(second, s.rows), s.rows)-1)
+	case 'J':
+		s.eraseInScreen(first)
+	case 'K':
+		s.eraseInRow(first)
+	default:
+		s.edit(final, count)
+	}
+}
+
+// edit executes a control sequence that inserts or deletes `count` rows or cells.
+func (s *Screen) edit(final byte, count int) {
+	g := s.grid()
+	r := &g.rows[g.cursor.row]
+	col := g.cursor.col
+	inRegion := g.cursor.row >= s.top && g.cursor.row <= s.bottom
+	switch {
+	case final == 'S':
+		s.scrollUp(count)
+	case final == 'T':
+		insertRows(g.rows[s.top:s.bottom+1], count)
+	case final == 'L' && inRegion:
+		insertRows(g.rows[g.cursor.row:s.bottom+1], count)
+	case final == 'M' && inRegion:
+		deleteRows(g.rows[g.cursor.row:s.bottom+1], count)
+	case final == 'b' && s.lastChar != 0:
+		for range min(count, s.cols-col) {
+			s.print(s.lastChar)
+		}
+	case col >= len(r.cells):
+	case final == 'X':
+		r.erase(col, count)
+	case final == 'P':
+		end := min(col+count, len(r.cells))
+		r.overwrite(col, end-col)
+		r.cells = slices.Delete(r.cells, col, end)
+	case final == '@':
+		r.splitWide(col)
+		r.cells = slices.Insert(r.cells, col, slices.Repeat([]cell{blank}, min(count, s.cols))...)
+		r.splitWide(s.cols)
+		r.cells = r.cells[:min(len(r.cells), s.cols)]
+	}
+}
+
+func (s *Screen) moveTo(row, col int) {
+	s.grid().cursor = position{clamp(row, 0, s.rows-1), clamp(col, 0, s.cols-1)}
+}
+
+// moveRows moves the cursor up or down, but not out of the scrolling region.
+func (s *Screen) moveRows(by, col int) {
+	from := s.grid().cursor.row
+	to := from + by
+	if from >= s.top {
+		to = max(to, s.top)
+	}
+	if from <= s.bottom {
+		to = min(to, s.bottom)
+	}
+	s.moveTo(to, col)
+}
+
+func (s *Screen) setRegion(top, bottom int) {
+	if top < bottom {
+		s.top, s.bottom = top, bottom
+		s.moveTo(0, 0)
+	}
+}
+
+// Parameters of the two erase commands.
+const (
+	afterCursor = iota
+	beforeCursor
+	everything
+	savedLines
+)
+
+func (s *Screen) eraseInRow(part int) {
+	g := s.grid()
+	r := &g.rows[g.cursor.row]
+	switch {
+	case part == afterCursor && g.cursor.col < s.cols:
+		r.cut(g.cursor.col)
+	case part == beforeCursor:
+		r.erase(0, g.cursor.col+1)
+	case part == everything:
+		r.cut(0)
+	}
+}
+
+func (s *Screen) eraseInScreen(part int) {
+	g := s.grid()
+	switch {
+	case part == everything, part == afterCursor && g.cursor == position{}:
+		s.eraseScreen()
+	case part == afterCursor:
+		s.eraseInRow(part)
+		deleteRows(g.rows[g.cursor.row+1:], s.rows)
+	case part == beforeCursor:
+		s.eraseInRow(part)
+		deleteRows(g.rows[:g.cursor.row], s.rows)
+	case part == savedLines:
+		s.scrollback = scrollback{truncated: s.scrollback.truncated}
+	}
+}
+
+// eraseScreen clears all rows. The text of the main screen stays in the scrollback.
+func (s *Screen) eraseScreen() {
+	g := s.grid()
+	if g == &s.main {
+		s.keepRows(g.usedRows())
+	}
+	for i := range g.rows {
+		g.rows[i].cut(0)
+	}
+}
+
+// usedRows returns the number of rows down to the last one with text.
+func (g *grid) usedRows() int {
+	n := len(g.rows)
+	for n > 0 && len(g.rows[n-1].cells) == 0 {
+		n--
+	}
+	return n
+}

@@ -1,0 +1,296 @@
+package ansi
+
+import (
+	"slices"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/text/width"
+)
+
+// A Screen clamps the window to these sizes, which bound its memory.
+const (
+	minSize = 2
+	maxRows = 500
+	maxCols = 1000
+)
+
+// Screen emulates a terminal well enough to tell which text is left after a program has erased and redrawn its output.
+// Where terminals differ, it behaves like tmux. It ignores images, links and tab stops, and answers no queries.
+//
+// The invariant: the result does not depend on how the output is split into writes, and a new Screen of the same size
+// that is given a Snapshot continues like the original. A Screen is not safe for concurrent use.
+type Screen struct {
+	// ImpliesReturn makes a line feed also return the cursor, for output that was not written to a terminal.
+	ImpliesReturn bool
+
+	tracker         Tracker
+	rows, cols      int
+	main, alternate grid
+	top, bottom     int // the first and last row of the scrolling region
+	pen             style
+	lineDrawing     bool   // the DEC graphics character set is selected
+	lastChar        rune   // for the "repeat" command
+	partialChar     []byte // the start of a UTF-8 sequence
+	sequenceSize    int    // how many bytes of the current escape sequence have been read
+	scrollback      scrollback
+}
+
+// grid is the main screen or the alternate screen.
+type grid struct {
+	rows     []row
+	cursor   position // col equals the width after a character is printed in the last column
+	saved    position
+	hasSaved bool
+}
+
+type position struct{ row, col int }
+
+type row struct {
+	cells   []cell // ends at the last cell that was written
+	wrapped bool   // the text ran over into the next row
+}
+
+type cell struct {
+	char  rune // 0 in the second cell of a wide character
+	marks [2]rune
+	style style
+}
+
+var blank = cell{char: ' '}
+
+// NewScreen returns an empty screen. A size of 0 selects 24 rows or 80 columns.
+func NewScreen(rows, cols int) *Screen {
+	if rows == 0 || cols == 0 {
+		rows, cols = 24, 80
+	}
+	s := &Screen{rows: clamp(rows, minSize, maxRows), cols: clamp(cols, minSize, maxCols)}
+	s.bottom = s.rows - 1
+	s.main.rows = make([]row, s.rows)
+	s.alternate.rows = make([]row, s.rows)
+	return s
+}
+
+func clamp(n, low, high int) int { return min(max(n, low), high) }
+
+// Size returns the size of the window.
+func (s *Screen) Size() (rows, cols int) { return s.rows, s.cols }
+
+// Pending returns how many of the last bytes belong to an incomplete character or escape sequence.
+func (s *Screen) Pending() int { return len(s.partialChar) + s.sequenceSize }
+
+func (s *Screen) grid() *grid {
+	if s.tracker.Modes.IsAlternate() {
+		return &s.alternate
+	}
+	return &s.main
+}
+
+// Scan reads the next piece of output.
+func (s *Screen) Scan(output []byte) {
+	for len(output) > 0 {
+		b := output[0]
+		read := 1
+		switch {
+		case len(s.partialChar) > 0 && utf8.RuneStart(b):
+			s.partialChar = s.partialChar[:0]
+			read = 0
+		case s.tracker.InSequence() || b < ' ':
+			s.scanControl(b)
+		case b >= utf8.RuneSelf:
+			s.scanUTF8(b)
+		case b == del:
+		case s.lineDrawing && b >= '`':
+			s.print(lineDrawingChars[b-'`'])
+		default:
+			read = s.printASCII(output)
+		}
+		output = output[read:]
+	}
+}
+
+var lineDrawingChars = []rune("◆▒␉␌␍␊°±␤␋┘┐┌└┼⎺⎻─⎼⎽├┤┴┬│≤≥π≠£·")
+
+func (s *Screen) scanUTF8(b byte) {
+	s.partialChar = append(s.partialChar, b)
+	if !utf8.FullRune(s.partialChar) {
+		return
+	}
+	char, size := utf8.DecodeRune(s.partialChar)
+	s.partialChar = s.partialChar[:0]
+	if size > 1 && !unicode.IsControl(char) {
+		s.print(char)
+	}
+}
+
+// printASCII prints as many leading ASCII characters as fit in the row, and returns their number.
+func (s *Screen) printASCII(output []byte) int {
+	g := s.grid()
+	n := 0
+	for room := min(s.cols-g.cursor.col, len(output)); n < room && isPrintableASCII(output[n]); {
+		n++
+	}
+	if n == 0 {
+		s.print(rune(output[0]))
+		return 1
+	}
+	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, n)
+	for i, b := range output[:n] {
+		cells[i] = cell{char: rune(b), style: s.pen}
+	}
+	g.cursor.col += n
+	s.lastChar = rune(output[n-1])
+	return n
+}
+
+func isPrintableASCII(b byte) bool { return b >= ' ' && b < del }
+
+func (s *Screen) print(char rune) {
+	g := s.grid()
+	size := cellsOf(char)
+	if size == 0 {
+		g.rows[g.cursor.row].addMark(g.cursor.col, char)
+		return
+	}
+	if g.cursor.col+size > s.cols {
+		g.cursor.col = s.cols - size
+		if s.tracker.Modes.wraps() {
+			g.rows[g.cursor.row].wrapped = true
+			s.lineFeed()
+			g.cursor.col = 0
+		}
+	}
+	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, size)
+	clear(cells)
+	cells[0] = cell{char: char, style: s.pen}
+	g.cursor.col += size
+	s.lastChar = char
+}
+
+// cellsOf returns how many columns a character takes.
+func cellsOf(char rune) int {
+	const firstCombining, firstBoxDrawing, lastBoxDrawing = 0x300, 0x2500, 0x259f
+	switch {
+	case char < firstCombining, char >= firstBoxDrawing && char <= lastBoxDrawing:
+		return 1
+	case unicode.In(char, unicode.Mn, unicode.Me, unicode.Cf):
+		return 0
+	}
+	if kind := width.LookupRune(char).Kind(); kind == width.EastAsianWide || kind == width.EastAsianFullwidth {
+		return 2
+	}
+	return 1
+}
+
+// overwrite returns n cells from col on, which the caller must fill.
+func (r *row) overwrite(col, n int) []cell {
+	r.splitWide(col)
+	r.splitWide(col + n)
+	for len(r.cells) < col {
+		r.cells = append(r.cells, blank)
+	}
+	if missing := col + n - len(r.cells); missing > 0 {
+		r.cells = slices.Grow(r.cells, missing)[:col+n]
+	}
+	return r.cells[col : col+n]
+}
+
+// splitWide erases a wide character whose second half is in col.
+func (r *row) splitWide(col int) {
+	if col < len(r.cells) && r.cells[col].char == 0 {
+		r.cells[col-1] = blank
+		r.cells[col] = blank
+	}
+}
+
+// addMark attaches a combining character to the character before col.
+func (r *row) addMark(col int, mark rune) {
+	if col == 0 || col > len(r.cells) {
+		return
+	}
+	marks := &r.cells[r.startOf(col-1)].marks
+	if free := slices.Index(marks[:], 0); free >= 0 {
+		marks[free] = mark
+	}
+}
+
+// startOf returns the column in which the character that covers col begins.
+func (r *row) startOf(col int) int {
+	if r.cells[col].char == 0 {
+		return col - 1
+	}
+	return col
+}
+
+// cut erases the row from col on.
+func (r *row) cut(col int) {
+	r.splitWide(col)
+	r.cells = r.cells[:min(col, len(r.cells))]
+	r.wrapped = false
+}
+
+// erase blanks n cells from col on.
+func (r *row) erase(col, n int) {
+	if col+n >= len(r.cells) {
+		r.cut(col)
+		return
+	}
+	cells := r.overwrite(col, n)
+	for i := range cells {
+		cells[i] = blank
+	}
+}
+
+func (s *Screen) lineFeed() {
+	g := s.grid()
+	if g.cursor.row == s.bottom {
+		s.scrollUp(1)
+	} else if g.cursor.row < s.rows-1 {
+		g.cursor.row++
+	}
+}
+
+// scrollUp moves the scrolling region up. Rows that leave the top of the main screen enter the scrollback.
+func (s *Screen) scrollUp(n int) {
+	g := s.grid()
+	n = min(n, s.bottom-s.top+1)
+	if s.top == 0 && g == &s.main {
+		s.keepRows(n)
+	}
+	deleteRows(g.rows[s.top:s.bottom+1], n)
+}
+
+// keepRows copies the first n rows of the main screen to the scrollback.
+func (s *Screen) keepRows(n int) {
+	for i := range n {
+		s.scrollback.add(s.main.rows[i].cells, s.continues(&s.main, i))
+	}
+}
+
+// continues reports whether row i and the next row are one line.
+func (s *Screen) continues(g *grid, i int) bool {
+	if !g.rows[i].wrapped || i+1 == len(g.rows) {
+		return false
+	}
+	free := s.cols - len(g.rows[i].cells)
+	next := g.rows[i+1].cells
+	return len(next) > 0 && cellsOf(next[0].char) > free
+}
+
+// deleteRows removes the first n rows, and adds empty ones at the end.
+func deleteRows(rows []row, n int) {
+	for range min(n, len(rows)) {
+		reused := rows[0].cells[:0]
+		copy(rows, rows[1:])
+		rows[len(rows)-1] = row{cells: reused}
+	}
+}
+
+// insertRows adds n empty rows at the start, and removes as many at the end.
+func insertRows(rows []row, n int) {
+	for range min(n, len(rows)) {
+		reused := rows[len(rows)-1].cells[:0]
+		copy(rows[1:], rows)
+		rows[0] = row{cells: reused}
+	}
+}

@@ -1,0 +1,92 @@
+package ansi
+
+import (
+	"bytes"
+	"slices"
+	"unicode/utf8"
+)
+
+// A Screen keeps this much of the text that has scrolled away.
+const (
+	ScrollbackLines = 2000
+	scrollbackBytes = 512 << 10
+)
+
+const newline = "\r\n"
+
+// scrollback holds lines as output that prints them, so they wrap at any width.
+type scrollback struct {
+	text      []byte
+	rows      int  // how many rows were added
+	truncated bool // old lines were dropped
+}
+
+func (h *scrollback) add(cells []cell, continues bool) {
+	h.rows++
+	h.text = appendCells(h.text, cells)
+	if !continues {
+		h.text = append(h.text, newline...)
+	}
+	if len(h.text) > 2*scrollbackBytes {
+		h.trim()
+	}
+}
+
+// trim drops what exceeds the limits.
+func (h *scrollback) trim() {
+	from := h.startOfLast(ScrollbackLines)
+	if earliest := len(h.text) - scrollbackBytes; from < earliest {
+		from = earliest + Boundary(h.text[earliest:])
+	}
+	if from > 0 {
+		h.text = slices.Delete(h.text, 0, from)
+		h.truncated = true
+	}
+}
+
+// startOfLast returns the offset of the last n complete lines.
+func (h *scrollback) startOfLast(n int) int {
+	end := len(h.text)
+	for range n + 1 {
+		if end = bytes.LastIndexByte(h.text[:end], '\n'); end < 0 {
+			break
+		}
+	}
+	return end + 1
+}
+
+// Boundary returns a good place to begin showing output: the start of a line, or else of a sequence or a character.
+func Boundary(output []byte) int {
+	if i := bytes.IndexByte(output, '\n'); i >= 0 {
+		return i + 1
+	}
+	if i := bytes.IndexByte(output, Escape); i >= 0 {
+		return i
+	}
+	return max(slices.IndexFunc(output, utf8.RuneStart), 0)
+}
+
+// appendCells appends output that prints the cells. It begins and ends in the default style.
+func appendCells(out []byte, cells []cell) []byte {
+	var pen style
+	for i := range cells {
+		c := &cells[i]
+		if c.char == 0 {
+			continue
+		}
+		if c.style != pen {
+			pen = c.style
+			out = pen.appendSet(out)
+		}
+		out = utf8.AppendRune(out, c.char)
+		for _, mark := range c.marks {
+			if mark != 0 {
+				out = utf8.AppendRune(out, mark)
+			}
+		}
+	}
+	if pen != (style{}) {
+		out = style{}.appendSet(out)
+	}
+	return out
+}
