@@ -167,6 +167,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	answer := frame.AttachedAnswer{Session: c.s.cfg.ID, State: c.s.info().State, Oldest: st.Oldest, End: st.End, PTY: c.s.cfg.PTY != nil, AckEvery: c.s.spool.AckEvery()}
 	answer.Window = frame.MaxWindow
 	answer.Confirm = a.Confirms
+	answer.Text = a.Text
 	if a.Tail {
 		answer.AckEvery = frame.MaxData
 	}
@@ -186,11 +187,9 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if !a.Reconnect || c.s.clients() == 1 {
 		c.s.terminal.resize(c.size)
 	}
-	if a.Terminal && !a.Reconnect {
-		c.s.terminal.markSeen()
-	}
 	socket.WidenBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
-	c.outbox.open(frame.AppendJSON(nil, frame.Attached, answer), c.s.spool.Cursor(from))
+	first, next := c.appendTranscript(frame.AppendJSON(nil, frame.Attached, answer), from, st.End)
+	c.outbox.open(first, c.s.spool.Cursor(next))
 	received := make(chan struct{})
 	go func() { // this goroutine ends when the connection is closed below
 		defer close(received)
@@ -209,7 +208,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		<-received // session.drain limits this wait
 	}
 	if c.outbox.sentExit && !c.dropped.Load() { // Received can be lost when fleet exits, so the client's own close counts too
-		c.s.markRead(max(from, c.outbox.tail.skipEnd), st.Oldest)
+		c.s.markRead(max(from, c.outbox.tail.missedEnd), st.Oldest)
 	}
 	c.nc.Close()
 	<-received
@@ -219,6 +218,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 func (c *conn) receive(r *frame.Reader, w *writer) error {
 	silence := time.AfterFunc(reconnectWindow, func() { c.setSilent(true) })
 	defer silence.Stop()
+	keys := keyClock{arrived: time.Now()}
 	for {
 		t, p, err := r.Next()
 		if err != nil {
@@ -246,6 +246,15 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			c.s.terminal.noteInput(data, c.size)
 			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {
 				return err
+			}
+		case frame.Seen:
+			view, err := frame.ParseSeen(p)
+			if err != nil {
+				return err
+			}
+			if keys.isStale(view, c.s.spool.State().End, time.Now()) {
+				c.dropped.Store(true)
+				return nil // the client reconnects, and discards the keys
 			}
 		case frame.Signal:
 			if c.s.cmd != nil {
@@ -289,7 +298,7 @@ func (c *conn) recordAck(offset int64) {
 		c.wakeSender()
 	}
 	if c.request.Terminal && c.returnsWithin() == 0 {
-		c.s.terminal.markSeen()
+		c.s.terminal.noteLeaving()
 	}
 }
 

@@ -28,6 +28,8 @@ const (
 	TailFile   = "tail" // exists after a client has received the end, but only the last part of the output
 	SpoolDir   = "spool"
 	StderrFile = "shim.err" // output of a panic in the session host
+
+	TranscriptFile = "transcript" // the saved screen of a session with a terminal
 )
 
 // Files in the directory of an order's session, if the order has a depot. See the packages upload and carry.

@@ -49,11 +49,25 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if a.From < 0 || a.From > exit.End {
 		a.From = exit.End
 	}
-	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id, State: wire.SessionExited, Oldest: state.Oldest, End: exit.End})
-	if a.Tail && state.End-a.From > tailSize {
+	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id, State: wire.SessionExited, Oldest: state.Oldest, End: exit.End, Text: a.Text})
+	missedEnd := a.From
+	if a.Text || (wantsTranscript(a, a.From, state.End) && hasTranscript(dir)) {
+		t := transcribe(dir, st, nil, state.End)
+		render := t.Lines
+		if a.Text {
+			render = t.Text
+		}
+		var skip frame.Skipped
+		buf, skip = t.appendFrames(buf, a.From, render())
+		a.From = skip.To
+		if !skip.Whole {
+			missedEnd = skip.To
+		}
+	} else if a.Tail && state.End-a.From > tailSize {
 		skip := frame.Skipped{From: a.From, To: nextBoundary(st.Cursor(state.End - tailSize))}
 		buf = frame.AppendJSON(buf, frame.Skip, skip)
 		a.From = skip.To
+		missedEnd = skip.To
 	}
 	cur := st.Cursor(a.From)
 	defer cur.Close()
@@ -76,6 +90,6 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if at := cur.At(); at < exit.End { // output that was lost because the disk was full
 		buf = frame.AppendLost(buf, at, exit.End)
 	}
-	Mark(dir, readMark(a.From, state.Oldest)) // without the mark, the session only stays longer
+	Mark(dir, readMark(missedEnd, state.Oldest)) // without the mark, the session only stays longer
 	return frame.AppendJSON(buf, frame.Exit, exit), nil
 }

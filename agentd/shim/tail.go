@@ -1,10 +1,6 @@
 package shim
 
 import (
-	"bytes"
-	"slices"
-	"unicode/utf8"
-
 	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/text/ansi"
@@ -23,9 +19,10 @@ const (
 
 // tailState is guarded by outbox.lock, which the callers of the methods below hold.
 type tailState struct {
-	begun   bool  // skipIfBehind has run
-	skipEnd int64 // the end of the last gap
-	redraw  bool  // the program must redraw when the client has caught up
+	begun     bool  // skipIfBehind has run
+	skipEnd   int64 // the end of the last gap
+	missedEnd int64 // the end of the last gap that no transcript has filled
+	redraw    bool  // the program must redraw when the client has caught up
 }
 
 // windowIsFull reports whether the client must acknowledge output before it gets more.
@@ -64,6 +61,7 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	o.next.Close()
 	o.next = c.s.spool.Cursor(skip.To)
 	o.tail.skipEnd = skip.To
+	o.tail.missedEnd = skip.To
 	o.tail.redraw = true
 	return frame.AppendJSON(b, frame.Skip, skip)
 }
@@ -80,16 +78,5 @@ func nextBoundary(cursor *outputspool.Cursor) int64 {
 	defer cursor.Close()
 	at := cursor.At()
 	chunk, _, _ := cursor.Next(frame.MaxData) // the cursor that sends the output reports an error
-	return at + int64(boundary(chunk.Data))
-}
-
-// boundary returns a good place to begin showing output: the start of a line, or else of a sequence or a character.
-func boundary(output []byte) int {
-	if i := bytes.IndexByte(output, '\n'); i >= 0 {
-		return i + 1
-	}
-	if i := bytes.IndexByte(output, ansi.Escape); i >= 0 {
-		return i
-	}
-	return max(slices.IndexFunc(output, utf8.RuneStart), 0)
+	return at + int64(ansi.Boundary(chunk.Data))
 }

@@ -21,6 +21,8 @@ const (
 	redrawPause = 100 * time.Millisecond
 	// echoWithin is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
 	echoWithin = time.Second
+	// maxMarks limits terminal.marks while a window is being dragged to another size.
+	maxMarks = 128
 )
 
 type windowSize struct{ rows, cols uint16 }
@@ -29,17 +31,20 @@ type windowSize struct{ rows, cols uint16 }
 type checkpoint struct {
 	offset int64
 	modes  ansi.Modes
+	size   windowSize
 }
 
 // terminal has what the session host knows about a session's pseudo-terminal. It is safe for concurrent use. A session
 // without one has a nil terminal, which ignores all events.
 type terminal struct {
 	master *os.File
+	marked chan struct{} // has a value while the saved screen is outdated
 
 	mu          sync.Mutex
 	output      ansi.Tracker
 	scanned     int64        // the offset after the output so far
 	checkpoints []checkpoint // those in the last tailSize bytes, and at least one
+	marks       []checkpoint // for transcripts: one for each markEvery bytes and each new size, back to maxScan
 	titleGroup  int          // the foreground process group when the title last changed
 	typedAt     time.Time
 	size        windowSize
@@ -47,7 +52,9 @@ type terminal struct {
 }
 
 func newTerminal(master *os.File, size windowSize) *terminal {
-	return &terminal{master: master, size: size, checkpoints: []checkpoint{{}}}
+	t := &terminal{master: master, marked: make(chan struct{}, 1), size: size, checkpoints: []checkpoint{{}}}
+	t.addMark(checkpoint{size: size})
+	return t
 }
 
 // scan reads the next record of the output.
@@ -60,10 +67,14 @@ func (t *terminal) scan(record []byte) {
 	title := t.output.Title
 	cut := 0
 	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointEvery {
-		cut = boundary(record)
+		cut = ansi.Boundary(record)
 		t.output.Scan(record[:cut])
 		if !t.output.InSequence() || since >= tailSize/2 { // a sequence may never end
-			t.checkpoints = append(t.checkpoints, checkpoint{t.scanned + int64(cut), t.output.Modes})
+			here := checkpoint{t.scanned + int64(cut), t.output.Modes, t.size}
+			t.checkpoints = append(t.checkpoints, here)
+			if here.offset-t.marks[len(t.marks)-1].offset >= markEvery {
+				t.addMark(here)
+			}
 		}
 	}
 	t.output.Scan(record[cut:])
@@ -77,6 +88,32 @@ func (t *terminal) scan(record []byte) {
 	if time.Since(t.typedAt) < echoWithin {
 		t.output.Alert = ""
 	}
+}
+
+// addMark replaces a mark at the same offset. The caller holds the mutex.
+func (t *terminal) addMark(mark checkpoint) {
+	t.marks = slices.DeleteFunc(t.marks, func(old checkpoint) bool {
+		return old.offset == mark.offset || mark.offset-old.offset > maxScan-markEvery
+	})
+	t.marks = append(t.marks[max(len(t.marks)+1-maxMarks, 0):], mark)
+	t.requestSave()
+}
+
+func (t *terminal) requestSave() {
+	if t == nil {
+		return
+	}
+	select {
+	case t.marked <- struct{}{}:
+	default:
+	}
+}
+
+// recentMarks returns at least one mark, and the offset after the output so far.
+func (t *terminal) recentMarks() (marks []checkpoint, end int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.marks), t.scanned
 }
 
 func (t *terminal) tailStart() checkpoint {
@@ -98,14 +135,13 @@ func (t *terminal) noteInput(input []byte, window windowSize) {
 	t.typedAt = time.Now()
 }
 
-// markSeen records that a person has come to the session, or is leaving it.
-func (t *terminal) markSeen() {
+// noteLeaving records that the user has left, and so misses an alert that follows the last key.
+func (t *terminal) noteLeaving() {
 	if t == nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.output.Alert = ""
 	t.typedAt = time.Time{}
 }
 
@@ -119,6 +155,7 @@ func (t *terminal) resize(size windowSize) {
 		t.size = size
 		t.shrunk = false
 		t.setSize(size)
+		t.addMark(checkpoint{t.scanned, t.output.Modes, size})
 	}
 }
 

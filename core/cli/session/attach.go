@@ -2,11 +2,13 @@ package session
 
 import (
 	"context"
+	"errors"
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/remote/attach"
@@ -19,6 +21,7 @@ type attachOptions struct {
 	fromSet          bool
 	detachKey        attach.DetachKey
 	input            bool
+	text, detach     bool
 	sshAgent         sshAgentFlag
 }
 
@@ -28,24 +31,26 @@ func attachCommand(via reach.Reach) *command.Command {
 		Name:    "attach",
 		Args:    "MACHINE [SESSION]",
 		Summary: "connect to a session and show its output",
-		Help: `SESSION is one of your names, an ID, or the start of an ID. Without it, fleet takes your only
-running session, or lets you choose.
+		Help: `SESSION is a session name, an ID, or an ID prefix. If you omit it, fleet picks your only running
+session, or asks which one you want.
 
-A terminal gets the latest output, and the program redraws its screen. A pipe or a file gets all
-that the machine keeps, which is the last 64 MiB, and so does a terminal with --from. The
-machine keeps the latest ended sessions for a week.
+A terminal shows the last 2,000 lines as the program left them. --text prints those lines as plain
+text and exits. A pipe, a file or --from gets the exact bytes, of which the machine keeps the last
+64 MiB. The machine keeps finished sessions for a week.
 
-At a terminal, or with -i, fleet passes input to the session. To leave, press Ctrl-\ or close the
-window; the program gets no input from either. Enter followed by ~. leaves too, but the program
-gets the Enter. Use fleet kill to end the session.
+At a terminal, or with -i, fleet passes your input to the session. To detach, press Ctrl-\ or close
+the window; neither sends input to the program. Enter followed by ~. also detaches, but the program
+receives the Enter. --detach sends standard input and exits. To stop the session, use fleet kill.
 
-At a terminal, fleet reconnects until you stop it. A script gives up after two minutes.`,
+At a terminal, fleet reconnects until you stop it. In a script, it gives up after two minutes.`,
 		Min: 1, Max: 2,
 		Positional:  []*string{&opts.machine, &opts.session},
 		FailureExit: fault.ExecFailure,
 		Flags: command.Flags{
 			command.Int(&opts.from, "from", 0, "start at output offset `N`; -1 shows only new output").SetAnywhere(&opts.fromSet),
 			command.Bool(&opts.input, "i", "pass standard input to the session"),
+			command.Bool(&opts.detach, "detach", "send standard input to the session, and exit"),
+			command.Bool(&opts.text, "text", "print the session's last 2,000 lines as plain text, and exit"),
 			opts.sshAgent.flag(),
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
@@ -60,6 +65,12 @@ func (opts *attachOptions) check(c *command.Call) error {
 	}
 	if opts.from < -1 {
 		return fault.Usagef("--from %d is invalid: give an offset of 0 or more, or -1 for new output only", opts.from)
+	}
+	if opts.text && (opts.detach || opts.input) {
+		return fault.Usagef("cannot use --text with -i or --detach")
+	}
+	if (opts.text || opts.detach) && (opts.fromSet || opts.sshAgent.forward) {
+		return fault.Usagef("cannot use --text or --detach with --from or -A")
 	}
 	return opts.detachKey.Check()
 }
@@ -77,7 +88,39 @@ func runAttach(ctx context.Context, c *factory.Call, via reach.Reach, opts attac
 	if err != nil {
 		return err
 	}
+	switch {
+	case opts.text:
+		return printText(ctx, agent, session.ID)
+	case opts.detach:
+		return sendInput(ctx, agent, session.ID)
+	}
 	return attachTo(ctx, agent, session, opts)
+}
+
+func printText(ctx context.Context, agent *reach.Agent, session string) error {
+	text, isWhole, err := agent.Text(ctx, session)
+	if errors.Is(err, agentclient.ErrNoText) {
+		return tooold.Agent(agent.One.Label(), "to print this session as text")
+	} else if err != nil {
+		return err
+	}
+	if !isWhole {
+		agent.One.Notef("fleet: older lines are omitted; to save the stored output (stop with Ctrl-C): %s </dev/null >%s.log",
+			command.Quote("fleet", "attach", agent.One.Label(), session), session)
+	}
+	_, err = agent.One.Stdout.Lines().Write(text)
+	return err
+}
+
+// sendInput returns when the session has received all of standard input. It does not wait for the program to read it.
+func sendInput(ctx context.Context, agent *reach.Agent, session string) error {
+	local := agentclient.Attachment{Machine: command.Quote(agent.One.Label()), Stdin: agent.One.Stdin, Notice: agent.NoteConnection,
+		Watched: true, LeavesAfterInput: true}
+	_, _, err := agent.Attach(ctx, session, -1, local)
+	if errors.Is(err, agentclient.ErrDetached) {
+		return nil
+	}
+	return err
 }
 
 func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, opts attachOptions) error {

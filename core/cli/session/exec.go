@@ -212,10 +212,10 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if running, err := r.opts.name.running(ctx, agent); err != nil {
+	if namesake, err := r.opts.name.latest(ctx, agent); err != nil {
 		return fanout.Outcome{}, err
-	} else if running != nil {
-		return fanout.Outcome{}, errNameTaken(agent, running)
+	} else if namesake != nil && !sessionEnded(*namesake) {
+		return fanout.Outcome{}, errNameTaken(agent, namesake)
 	}
 	ctx = reach.ShowPrepare(ctx, r.call, one, r.request.Workspace)
 	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)

@@ -33,13 +33,13 @@ func (n nameFlag) check() error {
 	return nil
 }
 
-// running returns the person's running session with this name, or nil.
-func (n nameFlag) running(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
+// latest returns the user's running session with this name, or else the last one that has ended, or nil.
+func (n nameFlag) latest(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
 	if !n.set {
 		return nil, nil
 	}
 	found, err := listMatches(ctx, agent, n.value)
-	if err != nil || len(found) == 0 || sessionEnded(found[0]) {
+	if err != nil || len(found) == 0 {
 		return nil, err
 	}
 	return &found[0], nil

@@ -32,7 +32,7 @@ type remoteCommand struct {
 
 func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent sshAgentFlag) *remoteCommand {
 	request.ID = wire.NewSessionID()
-	request.Env = sessionEnv(agent, request.Env)
+	request.Env = sessionEnv(agent, request.Env, request.PTY != nil)
 	return &remoteCommand{agent: agent, request: request, sshAgent: sshAgent}
 }
 
@@ -50,6 +50,11 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 	printID := func(c *command.Call) error {
 		_, err := c.Stdout.Println(session.ID)
 		return err
+	}
+	if exit := session.Exit; exit != nil && exit.Error != "" { // the program did not start
+		outcome, err := fanout.ExitOutcome(attach.ExplainExit(r.agent, &frame.ExitStatus{SessionExit: *exit}))
+		outcome.Document = session
+		return outcome, err
 	}
 	return fanout.Outcome{Document: session, Words: session.ID, Show: printID}, nil
 }

@@ -29,7 +29,7 @@ type sessionsOptions struct {
 	since   string
 }
 
-var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true}
+var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true, LoginOptional: true}
 
 func sessionsCommand(via reach.Reach) *command.Command {
 	var opts sessionsOptions
@@ -39,7 +39,7 @@ func sessionsCommand(via reach.Reach) *command.Command {
 		Summary: "list the running and ended sessions of a machine",
 		Help: `A terminal shows each session's name, its foreground program, and the time since its last output or
 its end. The state "waiting" means that a program has rung the bell or sent a notification, and
-nobody has looked since. Meetings, fleet rsh and older sessions appear only with --full.
+nobody has typed since. Meetings, fleet rsh and older sessions appear only with --full.
 
 A pipe gets all sessions, with their whole commands. Only --json has the scripts
 with which fleet itself runs a command or maintains the agent.
@@ -72,12 +72,13 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 		return err
 	}
 	if opts.since != "" {
+		selection.Spec.LoginOptional = false // an audit must not miss machines
 		return runSessionsSince(ctx, c, via, selection, opts)
 	}
 	if opts.watch && c.JSON {
 		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
 	}
-	machines, err := selection.Machines(ctx, c, via.Find)
+	ctx, machines, err := meet.SelectFew(ctx, c, selection, via.Find)
 	if err != nil {
 		return err
 	}
@@ -86,14 +87,20 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 			return err
 		}
 	}
-	if selection.Many() && !selection.DryRun {
-		ctx = meet.AllowFew(ctx, c, machines)
-	}
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listSessions(ctx, one, via, opts)
 	}
 	table := func(done []fanout.Done) error { return opts.print(c.Call, done, true) }
+	if opts.showsOverview(c.Call) && !c.WantsJSON() && !selection.DryRun {
+		early := &earlyOverview{table: overview{many: true}}
+		selection.Arrived = early.add
+		table = func([]fanout.Done) error { return early.finish(c.Call) }
+	}
 	return selection.Each(ctx, c, machines, list, table)
+}
+
+func (opts *sessionsOptions) showsOverview(c *command.Call) bool {
+	return command.IsTerminal(c.Stdout) && !opts.full
 }
 
 func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts sessionsOptions) (fanout.Outcome, error) {
@@ -131,8 +138,10 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 
 // print prints a table with the sessions of one or many machines.
 func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many bool) error {
-	if command.IsTerminal(c.Stdout) && !opts.full {
-		return printOverview(c, done, many)
+	if opts.showsOverview(c) {
+		table := overview{many: many}
+		defer table.printNotes(c)
+		return table.print(c, done)
 	}
 	g := &termtable.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
 	if many {

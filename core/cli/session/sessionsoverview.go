@@ -16,18 +16,23 @@ import (
 // latestEnded is how many ended sessions a terminal shows for a machine, besides those with a name or unread output.
 const latestEnded = 5
 
-// printOverview prints the table for a person who looks for a session.
-func printOverview(c *command.Call, done []fanout.Done, many bool) error {
+// overview is the table for a user who looks for a session. It can be printed in several parts.
+type overview struct {
+	many     bool
+	previous *termtable.Grid // the last part that was printed
+	hidden   int
+}
+
+func (o *overview) print(c *command.Call, done []fanout.Done) error {
 	type row struct {
 		machine string
 		session wire.Session
 	}
 	var rows []row
-	hidden := 0
 	for _, d := range done {
 		if list, ok := d.Document.(*wire.Sessions); ok {
 			shown := worthShowing(list.Sessions)
-			hidden += len(list.Sessions) - len(shown)
+			o.hidden += len(list.Sessions) - len(shown)
 			for _, s := range shown {
 				rows = append(rows, row{d.Label(), s})
 			}
@@ -35,25 +40,31 @@ func printOverview(c *command.Call, done []fanout.Done, many bool) error {
 	}
 	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(urgency(b.session), urgency(a.session)) })
 	table := overviewGrid()
-	if many {
+	if o.many {
 		table = overviewGrid("MACHINE")
 	}
 	for _, r := range rows {
 		cells := overviewCells(r.session)
-		if many {
+		if o.many {
 			cells = append(termtable.Words(r.machine), cells...)
 		}
 		table.Add(cells...)
 	}
 	if len(rows) == 0 {
+		return nil
+	}
+	table.Follow(o.previous)
+	o.previous = table
+	return table.Write(termtable.Of(c))
+}
+
+func (o *overview) printNotes(c *command.Call) {
+	if o.previous == nil {
 		c.Notef("no sessions")
-	} else if err := table.Write(termtable.Of(c)); err != nil {
-		return err
 	}
-	if hidden > 0 {
-		c.Notef("--full shows %d more: older ones, meetings, and those of fleet rsh", hidden)
+	if o.hidden > 0 {
+		c.Notef("--full shows %d more: older ones, meetings, and those of fleet rsh", o.hidden)
 	}
-	return nil
 }
 
 // worthShowing filters a machine's list, which has the newest session first.

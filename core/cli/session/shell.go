@@ -59,18 +59,20 @@ func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellO
 }
 
 func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opts shellOptions) error {
-	switch running, err := opts.name.running(ctx, agent); {
+	shell := &loginShell{agent: agent, opts: opts, id: wire.NewSessionID(), terminal: command.IsTerminal(c.Stdin)}
+	switch namesake, err := opts.name.latest(ctx, agent); {
 	case err != nil:
 		return err
-	case running == nil:
-	case !command.IsTerminal(c.Stdin): // a script would type into whatever runs there
-		return errNameTaken(agent, running)
-	case opts.place.Workspace != "" && opts.place.Workspace != running.Workspace:
-		return errNameTaken(agent, running)
+	case namesake == nil:
+	case sessionEnded(*namesake):
+		shell.succeed(ctx, namesake)
+	case !shell.terminal: // a script would type into whatever runs there
+		return errNameTaken(agent, namesake)
+	case opts.place.Workspace != "" && opts.place.Workspace != namesake.Workspace:
+		return errNameTaken(agent, namesake)
 	default:
-		return attachTo(ctx, agent, running, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
+		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
-	shell := &loginShell{agent: agent, opts: opts, id: wire.NewSessionID(), terminal: command.IsTerminal(c.Stdin)}
 	streams := attach.Streams{Session: &shell.id, Input: true, Pty: shell.terminal, Signals: true, SSHAgent: opts.sshAgent.forward}
 	streams.Name = opts.name.value
 	streams.DetachKey = opts.detachKey
@@ -85,6 +87,24 @@ type loginShell struct {
 	terminal bool
 }
 
+// succeed continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
+func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
+	wasInterrupted := previous.State == wire.SessionGone || previous.CutOff == wire.OrderShutDown
+	if !wasInterrupted || !s.terminal {
+		return
+	}
+	one := s.agent.One
+	one.Notef("fleet: a reboot or crash ended the previous session %s; to read its output: %s",
+		previous.Name, command.Quote("fleet", "attach", "--text", one.Label(), previous.ID))
+	if previous.Workspace == "" || s.opts.place != (reach.WorkDir{}) {
+		return
+	}
+	if _, err := s.agent.Workspace(ctx, previous.Workspace); err == nil { // it may have been removed since
+		s.opts.place.Workspace = previous.Workspace
+		one.Notef("fleet: starting a new shell in its workspace, %s", previous.Workspace)
+	}
+}
+
 // transfer starts the shell, and carries its input and output until it ends.
 func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	one := s.agent.One
@@ -92,7 +112,7 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 		ID:        s.id,
 		Name:      s.opts.name.value,
 		Shell:     true,
-		Env:       sessionEnv(s.agent, nil),
+		Env:       sessionEnv(s.agent, nil, s.terminal),
 		Workspace: s.opts.place.Workspace,
 		Dir:       s.opts.place.Dir,
 	}

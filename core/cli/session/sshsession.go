@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"maps"
 
@@ -10,8 +11,11 @@ import (
 
 // sessionEnv merges the variables from the SSH configuration and the command line into a new map. The command
 // line takes precedence.
-func sessionEnv(agent *reach.Agent, given map[string]string) map[string]string {
+func sessionEnv(agent *reach.Agent, given map[string]string, hasTerminal bool) map[string]string {
 	env := agent.SSHSession().Env
+	if colors := agent.One.Getenv("COLORTERM"); hasTerminal && colors != "" {
+		env["COLORTERM"] = cmp.Or(env["COLORTERM"], colors)
+	}
 	maps.Copy(env, given)
 	return env
 }

@@ -39,6 +39,10 @@ type Attachment struct {
 	// Skipped, if set, lets the machine leave out old output, at the start and when this client falls far behind. It is
 	// called for each gap, and must leave the terminal in its default modes.
 	Skipped func(from, to int64)
+	// Keyboard is set if a user types the input.
+	Keyboard *Keyboard
+	// LeavesAfterInput makes Attach return ErrDetached as soon as the session has all of Stdin. The session's input stays open.
+	LeavesAfterInput bool
 
 	// From is the offset of the first output byte that Run writes. Set it when resuming an existing session.
 	From int64
@@ -239,8 +243,8 @@ type follower struct {
 	wrote     bool // true if output was written since the last call to Settle
 	input     *sendBuffer
 	back      redial
-	use       bool      // true once the session host has accepted the current connection
-	begun     sync.Once // starts reading the input
+	use       bool // true once the session host has accepted the current connection
+	begun     bool // the session host has accepted a connection, and the input is being read
 
 	pending pendingSignals
 	giveUp  time.Time // deadline for reconnecting while a signal is pending; zero while connected
@@ -249,6 +253,10 @@ type follower struct {
 	replayEnd   int64   // offset at which replayed output ends and live output begins
 	joins       bool    // the session is older than this attachment
 	reconnected bool    // true after a reconnect; output missed in between is treated as replayed
+
+	transcript []byte // the Transcript frames of this connection that wait for their Skip frame
+	holding    bool   // keys are held until the missed output is shown
+	delivered  int64  // how much input the session host had when this connection began
 }
 
 // redial paces reconnect attempts. Its deadline and pauses are reset after a connection that delivered output
@@ -296,6 +304,7 @@ func (f *follower) attach() []byte {
 	req.Terminal = f.Watched
 	req.Tail = f.Skipped != nil
 	req.Redraw = req.Tail && (f.joins || f.reconnected)
+	req.Transcript = req.Redraw
 	req.Reconnect = f.reconnected
 	req.Confirms = true
 	if f.Stdin != nil {
@@ -324,7 +333,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		}
 		f.connected(false)
 		f.notice("connection lost (" + err.Error() + "), reconnecting")
-		useless := !f.use || f.at == at && time.Since(begun) < usefulAfter
+		useless := !f.use || (f.at == at && time.Since(begun) < usefulAfter)
 		switch {
 		case !useless:
 			f.back.restart()

@@ -16,9 +16,13 @@ import (
 type uplink struct {
 	f     *follower
 	s     *Stream
+	keys  *keyWatch
 	acks  chan int64
 	done  chan struct{}
 	reads atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
+
+	// keepsInputOpen is set if the client has joined a terminal. The end of its input would type Ctrl-D, and log a shell out.
+	keepsInputOpen bool
 }
 
 // ack queues an acknowledgement. It replaces an earlier acknowledgement that was not sent yet.
@@ -48,11 +52,12 @@ func (u *uplink) run(sent int64) error {
 		buf = buf[:0]
 		switch {
 		case len(chunk) > 0:
+			buf = u.keys.appendSeen(buf, true)
 			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
 			sent += int64(len(chunk))
 			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
 		case eof && !eofSent:
-			buf = frame.AppendOffset(buf, frame.StdinEOF, sent)
+			buf = u.appendEndOfInput(buf, sent)
 			eofSent = true
 		default:
 			select {
@@ -62,6 +67,9 @@ func (u *uplink) run(sent int64) error {
 				continue
 			case <-heartbeat.C:
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
+				buf = u.keys.appendSeen(buf, false)
+			case <-u.keys.due():
+				buf = u.keys.escalate(buf)
 			case offset := <-u.acks:
 				buf = frame.AppendOffset(buf, frame.Ack, offset)
 			case sig := <-u.f.Signals:
@@ -71,10 +79,23 @@ func (u *uplink) run(sent int64) error {
 				buf = frame.AppendResize(buf, size.Rows, size.Cols)
 			}
 		}
+		if len(buf) == 0 {
+			continue
+		}
 		if _, err := u.s.Write(buf); err != nil {
 			return err
 		}
 	}
+}
+
+func (u *uplink) appendEndOfInput(buf []byte, sent int64) []byte {
+	switch {
+	case u.f.LeavesAfterInput:
+		return frame.Append(buf, frame.Ping, []byte(pingInputSent))
+	case u.keepsInputOpen:
+		return buf
+	}
+	return frame.AppendOffset(buf, frame.StdinEOF, sent)
 }
 
 // closeWhenSilent is called after a write to the connection has failed. If the session has ended, its last output and
@@ -129,6 +150,7 @@ type sendBuffer struct {
 	base    int64 // offset of buf[0]
 	buf     []byte
 	eof     bool
+	held    bool // see follower.holdKeys
 	stopped bool
 	changed chan struct{} // closed and replaced after every change
 }
@@ -195,10 +217,30 @@ func (b *sendBuffer) fill(r io.Reader) {
 func (b *sendBuffer) from(offset int64) (chunk []byte, eof bool, more <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.held {
+		return nil, false, b.changed
+	}
 	if at := offset - b.base; at >= 0 && at < int64(len(b.buf)) {
 		chunk = append([]byte(nil), b.buf[at:min(at+frame.MaxData, int64(len(b.buf)))]...)
 	}
 	return chunk, b.eof, b.changed
+}
+
+func (b *sendBuffer) hold(held bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.held = held
+}
+
+// discardFrom ends a hold. It removes the input from an offset on, and returns it.
+func (b *sendBuffer) discardFrom(offset int64) (discarded []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	kept := min(max(offset-b.base, 0), int64(len(b.buf)))
+	b.buf, discarded = b.buf[:kept:kept], b.buf[kept:]
+	b.held = false
+	b.signal()
+	return discarded
 }
 
 // forgotten reports whether the input at offset `taken` has already been discarded from the buffer.
@@ -212,7 +254,7 @@ func (b *sendBuffer) acknowledged(offset int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := offset - b.base
-	if n <= 0 || n > int64(len(b.buf)) && offset > b.former {
+	if n <= 0 || (n > int64(len(b.buf)) && offset > b.former) {
 		return
 	}
 	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read

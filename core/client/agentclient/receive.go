@@ -54,19 +54,24 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
 		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
 	}
-	if f.Terminal && attached.PTY && f.reconnected && f.replay == nil {
+	if f.LeavesAfterInput && !attached.Input {
+		return nil, &finalError{errTakesNoInput}
+	}
+	if missesQueries := f.Terminal && attached.PTY && f.reconnected; missesQueries && f.replay == nil {
 		f.replay = &replay{}
 	}
 	f.input.setWindow(attached.Window)
 	f.use, f.replayEnd = true, attached.End
 	f.giveUp = time.Time{}
 	f.connected(true)
-	f.begun.Do(func() {
-		if f.Stdin != nil {
-			go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
-		}
-	})
-	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}
+	f.transcript = nil
+	f.holdKeys(attached, !f.begun)
+	if !f.begun && f.Stdin != nil {
+		go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
+	}
+	f.begun = true
+	up := &uplink{f: f, s: s, keys: newKeyWatch(f), acks: make(chan int64, 1), done: make(chan struct{})}
+	up.keepsInputOpen = f.joins && attached.PTY
 	var wg sync.WaitGroup
 	defer func() {
 		close(up.done)
@@ -87,6 +92,8 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	return exit, err
 }
 
+var errTakesNoInput = fault.New(fault.Refused, wire.CodeConflict, "cannot send input: the session has ended, or was started without -i or -t")
+
 // appendLeave appends the frame that tells the session host to keep no output for this client.
 func appendLeave(b []byte) []byte { return frame.AppendOffset(b, frame.Ack, math.MaxInt64) }
 
@@ -101,18 +108,27 @@ func (s *Stream) closeWith(frames []byte) {
 // skip handles a Skip frame.
 func (f *follower) skip(payload []byte) error {
 	var gap frame.Skipped
-	if frame.ParseJSON(payload, &gap) != nil || f.Skipped == nil || gap.From != f.at || gap.To < gap.From {
+	if frame.ParseJSON(payload, &gap) != nil || f.Skipped == nil {
 		return frame.ErrMalformed
 	}
-	f.Skipped(gap.From, gap.To)
+	if gap.From != f.at || gap.To < gap.From {
+		return frame.ErrMalformed
+	}
+	if !gap.Whole {
+		f.Skipped(gap.From, gap.To)
+	}
+	f.releaseKeys(gap.To)
 	f.at = gap.To
-	modes := []byte(gap.Modes)
+	shown := []byte(gap.Modes)
 	if f.replay != nil {
 		f.replay = &replay{}
-		modes = f.replay.filter(modes)
+		shown = f.replay.filter(shown)
 	}
-	if len(modes) > 0 && f.Stdout != nil {
-		if _, err := f.Stdout.Write(modes); err != nil {
+	shown = append(f.transcript, shown...)
+	f.transcript = nil
+	if len(shown) > 0 && f.Stdout != nil {
+		f.wrote = true
+		if _, err := f.Stdout.Write(shown); err != nil {
 			return unwritten(err)
 		}
 	}
@@ -145,6 +161,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			}
 			return nil, err
 		}
+		up.keys.noteFrame()
 		switch t {
 		case frame.Stdout, frame.Stderr:
 			offset, data, err := frame.ParseData(p)
@@ -154,6 +171,8 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			if offset != f.at {
 				return nil, &finalError{fmt.Errorf("%w: the output starts at offset %d instead of %d", frame.ErrMalformed, offset, f.at)}
 			}
+			f.releaseKeys(f.at + int64(len(data)))
+			up.keys.noteShown(f.at + int64(len(data)))
 			w := f.Stdout
 			if t == frame.Stderr {
 				w = f.Stderr
@@ -183,6 +202,11 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				f.Lost(from, to)
 			}
 			f.at = to
+			f.releaseKeys(to)
+		case frame.Transcript:
+			if f.transcript, err = appendTranscript(f.transcript, p); err != nil {
+				return nil, &finalError{err}
+			}
 		case frame.Skip:
 			if err := f.skip(p); err != nil {
 				return nil, &finalError{err}
@@ -194,7 +218,12 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			}
 			f.input.acknowledged(offset)
 		case frame.Pong:
-			f.pending.confirm()
+			switch string(p) {
+			case pingInputSent:
+				return nil, &finalError{ErrDetached}
+			case "":
+				f.pending.confirm()
+			}
 		case frame.Exit:
 			var exit frame.ExitStatus
 			if err := frame.ParseJSON(p, &exit); err != nil {
@@ -204,6 +233,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 		case frame.Error:
 			return nil, refusedFrame(p)
 		}
+		up.keys.noteShown(f.at)
 		if f.at-acked >= ackEvery {
 			acked = f.at
 			up.ack(acked)

@@ -86,7 +86,8 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 
 	local := localStreams(agent, streams)
 	local.Signals = forwarded
-	shown := &display{w: local.Stdout}
+	status := NewStatusLine(c.Call, agent.Target.Name())
+	shown := &display{w: local.Stdout, status: status}
 	if local.Terminal && (streams.Pty || streams.HadPTY) {
 		local.Stdout = shown
 	}
@@ -96,7 +97,6 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	if local.Watched && !streams.Complete {
 		local.Skipped = missed.skip
 	}
-	status := NewStatusLine(c.Call, agent.Target.Name())
 	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
 	switch {
@@ -111,7 +111,13 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
 			c.Stderr.Printf("fleet: %s: %s\r\n", agent.Target.Name(), text)
 		}
+		announce := local.Notice
+		if local.Watched && command.IsTerminal(c.Stderr) {
+			announce = shown.announce
+		}
+		local.Keyboard = guardKeys(c.Call, announce)
 	case streams.Input:
+		local.Keyboard = guardKeys(c.Call, agent.NoteConnection)
 		input := &terminalInput{terminal: c.Stdin, leave: disconnect}
 		local.Stdin = input
 		local.Connected = func(bool) { status.connected(&input.question) }
@@ -148,7 +154,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	if err := missed.check(exit); err != nil && !local.Watched {
 		return err
 	}
-	return explainExit(agent, exit)
+	return ExplainExit(agent, exit)
 }
 
 func isFile(w io.Writer) bool {
@@ -216,8 +222,8 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 	return err
 }
 
-// explainExit returns the command's result after the session has ended.
-func explainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
+// ExplainExit returns the command's result after the session has ended.
+func ExplainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
 	const shutdown = "a shutdown or reboot of the machine has ended the session"
 	switch {
 	case exit.Gone && exit.Shutdown:

@@ -5,6 +5,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -17,18 +18,50 @@ import (
 // display copies a session's output to the terminal, and records which modes the output changes. fleet can then reset
 // them if the person leaves a full-screen program.
 type display struct {
-	w io.Writer
+	w      io.Writer
+	status *StatusLine
 
-	mu     sync.Mutex
-	output ansi.Tracker
+	mu        sync.Mutex
+	output    ansi.Tracker
+	note      string // see announce
+	noteUntil time.Time
 }
 
 func (d *display) Write(p []byte) (int, error) {
-	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.note != "" {
+		d.status.Status("")
+	}
+	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
 	d.output.Scan(p[:n])
+	if d.note != "" && time.Now().After(d.noteUntil) {
+		d.note = ""
+	}
+	d.drawNote()
 	return n, err
+}
+
+// noteLasts is how long a note stays visible while the program keeps printing.
+const noteLasts = 5 * time.Second
+
+// announce shows a note without moving the program's output. The first output after noteLasts removes it.
+func (d *display) announce(text string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.note = text
+	d.noteUntil = time.Now().Add(noteLasts)
+	d.drawNote()
+}
+
+func (d *display) drawNote() {
+	switch {
+	case d.note == "", d.output.InSequence():
+	case d.output.Modes.IsAlternate(): // making room below the cursor would scroll the program's screen
+		d.status.drawOnTop(d.note)
+	default:
+		d.status.Status(d.note)
+	}
 }
 
 // resume repeats the start of an escape sequence that the status line has cut off.

@@ -47,12 +47,22 @@ func (s *StatusLine) draw(text string) {
 	}
 	s.shown = text != ""
 	if s.shown {
-		text = printable.Line("fleet: " + s.machine + ": " + text)
-	}
-	if width := command.TerminalWidth(s.call.Stderr); width > 1 {
-		text = printable.Fit(text, width-1)
+		text = s.format(text)
 	}
 	io.WriteString(s.call.Stderr.Raw(), makeRoom+clearBelow+text+goBack)
+}
+
+// drawOnTop writes over the first row of a full-screen program, where the text stays until the program redraws that row.
+func (s *StatusLine) drawOnTop(text string) {
+	io.WriteString(s.call.Stderr.Raw(), "\x1b7\x1b[H\x1b[0;7m"+s.format(text)+"\x1b8")
+}
+
+func (s *StatusLine) format(text string) string {
+	text = printable.Line("fleet: " + s.machine + ": " + text)
+	if width := command.TerminalWidth(s.call.Stderr); width > 1 {
+		return printable.Fit(text, width-1)
+	}
+	return text
 }
 
 // Agrees offers an action. No key of the answer reaches the session.

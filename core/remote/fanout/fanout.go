@@ -59,6 +59,8 @@ type Spec struct {
 	Linked bool
 	// NeedsPlane means that the command must miss no machine, so it does not select from the links while the plane is down.
 	NeedsPlane bool
+	// LoginOptional means that the command selects from the links if the login has expired.
+	LoginOptional bool
 	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
 	// a selector requires --yes.
 	Destructive bool

@@ -58,7 +58,11 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 	if len(machines) == 0 {
 		return nil, outage
 	}
-	c.Notef("fleet: the plane is unreachable, so fleet selects from this computer's links and signed labels: %s", phrase.Count(len(machines), "machine", "machines"))
+	reason := "the plane is unreachable"
+	if s.LoginExpired {
+		reason = "you are not logged in"
+	}
+	c.Notef("fleet: %s, so fleet selects from this workstation's links and signed labels: %s", reason, phrase.Count(len(machines), "machine", "machines"))
 	if len(unlabeled) > 0 {
 		c.Notef("left out, because they have no signed labels: %s", Counted(unlabeled))
 	}

@@ -98,6 +98,9 @@ func (r *run) work(ctx, within context.Context, i int) verdict {
 	r.report.Add(i, result)
 	switch doc := documentOf(one.Machine, result); {
 	case doc.OK:
+		if r.sel.Arrived != nil {
+			r.sel.Arrived(r.report.Notes().Call, Done{one.Machine, what})
+		}
 		return succeeded
 	case doc.Status == wire.StatusNotBegun:
 		return uncounted

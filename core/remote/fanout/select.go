@@ -31,6 +31,10 @@ type Selection struct {
 	Confirmed bool
 	// IgnoreMissing is true if names and patterns without a machine are not errors.
 	IgnoreMissing bool
+	// LoginExpired is set by Machines if it could not ask the plane for that reason. See Spec.LoginOptional.
+	LoginExpired bool
+	// Arrived, if set, gets each success of a list immediately, with streams that do not disturb the live count.
+	Arrived func(*command.Call, Done)
 
 	filter    wire.MachineFilter // without Names and Except
 	words     Words
@@ -239,8 +243,9 @@ func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machi
 		return nil, nil
 	}
 	machines, err := s.listedByPlane(ctx, c, filter)
+	s.LoginExpired = s.Spec.LoginOptional && fault.CodeOf(err) == wire.CodeLoginRequired
 	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive && !s.Spec.NeedsPlane
-	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && needsOnlySSH {
+	if f := fault.Of(err); f != nil && needsOnlySSH && (f.Exit == fault.Unreachable || s.LoginExpired) {
 		return s.listedLocally(c, f)
 	}
 	return machines, err

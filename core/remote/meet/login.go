@@ -20,7 +20,11 @@ func needsLogin(err error) bool {
 
 // offersLogin reports whether a new login would fix an error, and a person can agree to it.
 func (m *meeter) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
-	return needsLogin(err) && c.Interactive() && !c.WantsJSON() && fanout.Selected(ctx) == nil && c.Factory.CanRenewLogin()
+	return needsLogin(err) && fanout.Selected(ctx) == nil && canOfferLogin(c)
+}
+
+func canOfferLogin(c *factory.Call) bool {
+	return c.Interactive() && !c.WantsJSON() && c.Factory.CanRenewLogin()
 }
 
 // withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
@@ -37,15 +41,20 @@ func (m *meeter) withLogin(ctx context.Context, c *factory.Call, try func() erro
 	return try()
 }
 
+const loginReason, loginAction = "your login has expired", "log in again"
+
 func (m *meeter) agreesToLogin(ctx context.Context, c *command.Call) bool {
-	const reason, action = "your login has ended", "log in again"
 	if m.mayLogIn.Load() {
 		return true
 	}
 	if person := m.person.Load(); person != nil {
-		return (*person).Agrees(ctx, reason, action)
+		return (*person).Agrees(ctx, loginReason, loginAction)
 	}
-	yes, _ := c.Confirm(ctx, "fleet: "+reason+"; "+action+"? [y/N] ") // an interrupt means no
+	return confirmLogin(ctx, c)
+}
+
+func confirmLogin(ctx context.Context, c *command.Call) bool {
+	yes, _ := c.Confirm(ctx, "fleet: "+loginReason+"; "+loginAction+"? [y/N] ") // an interrupt means no
 	return yes
 }
 

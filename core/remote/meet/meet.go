@@ -4,7 +4,7 @@
 //
 //   - Without --via-depot, only a command at a terminal for one machine asks for a meeting. The machine has no link, or
 //     SSH refuses a team member's login. A wrong host key never leads to a meeting, and neither does a link through sudo.
-//     AllowFew extends this to the unlinked machines of a small selection.
+//     SelectFew extends this to the machines of a small selection.
 //   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
 //   - A command that has begun its work asks for another meeting only while a person attends it, and only if the last one
@@ -190,7 +190,10 @@ const retryLoginAfter = 5 * time.Minute
 // isLockedOut reports whether a member at a terminal needs a meeting, because the link leads to a colleague's account.
 func (m *meeter) isLockedOut(ctx context.Context, c *factory.Call, machine lookup.Machine, t reach.Target) bool {
 	// The mux runs a command only over a connection that is open.
-	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
+	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil {
+		return false
+	}
+	if !isFew(ctx) && !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return false
 	}
 	p, err := c.Factory.Plane()
@@ -235,7 +238,8 @@ func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *localst
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
 		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool {
-			return !wantsMeeting(ctx, c, other) || p.Meetings().Get(other.ID) != nil
+			isWanted := other.ID == machine.ID || wantsMeeting(ctx, c, other)
+			return !isWanted || p.Meetings().Get(other.ID) != nil
 		})
 	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
 		return nil, err

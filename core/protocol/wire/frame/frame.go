@@ -14,12 +14,14 @@
 //	  Ack       u64 offset: this client has all output below it
 //	  Ping      up to 64 bytes, which Pong returns
 //	  Received  empty; answers Exit, see AttachRequest.Confirms
+//	  Seen      u64 offset, u64 milliseconds, u8 flags: see View
 //	session host → client
 //	  Attached  JSON AttachedAnswer; answers Attach
 //	  Stdout    u64 offset, bytes of output
 //	  Stderr    u64 offset, bytes of output
 //	  Lost      u64 from, u64 to: this output was deleted
 //	  Skip      JSON Skipped; see AttachRequest.Tail
+//	  Transcript  bytes that the next Skip shows in place of its output
 //	  StdinAck  u64 offset: the session host has all input below it
 //	  Exit      JSON ExitStatus; the last frame after the command ended
 //	  Error     JSON ErrorDetail; the last frame of a refused stream
@@ -64,6 +66,7 @@ const (
 	Ack      Type = 'k'
 	Ping     Type = 'p'
 	Received Type = 'R'
+	Seen     Type = 'v'
 )
 
 // Frames between agentd and the session host. A client must not send them.
@@ -98,6 +101,8 @@ const (
 	Exit     Type = 'X'
 	Error    Type = 'E'
 	Pong     Type = 'P'
+
+	Transcript Type = 't'
 )
 
 // MaxPayload is the longest payload of a frame, in bytes.
@@ -105,6 +110,9 @@ const MaxPayload = 64 << 10
 
 // MaxData is the maximum number of data bytes in one Stdin, Stdout or Stderr frame.
 const MaxData = 32 << 10
+
+// MaxTranscript limits the Transcript frames before one Skip, in bytes.
+const MaxTranscript = 4 << 20
 
 // Window is how many bytes of unacknowledged input every session host accepts. A session host can announce up to
 // MaxWindow, which exceeds the window of an OpenSSH channel.
@@ -116,7 +124,10 @@ const (
 // Heartbeat is the longest pause between the frames of a client with AttachRequest.Confirms.
 const Heartbeat = 30 * time.Second
 
-const headerLen = 5
+const (
+	headerLen = 5
+	seenLen   = 17
+)
 
 // DataRoom is how many bytes the caller of PutData must leave free before the data.
 const DataRoom = headerLen + 8
@@ -146,6 +157,10 @@ type AttachRequest struct {
 	// Confirms says that the client sends a frame every Heartbeat, and Received after Exit. A successful write proves
 	// nothing, because sshd accepts data for a laptop that is asleep.
 	Confirms bool `json:"confirms,omitempty"`
+	// Transcript asks for the text that the old output has left on a terminal, in place of that output. It needs Tail.
+	Transcript bool `json:"transcript,omitempty"`
+	// Text asks for the transcript as plain text, also if the session has no terminal. It needs Tail.
+	Text bool `json:"text,omitempty"`
 }
 
 // Skipped is the payload of Skip. The client does not get the output in [From, To).
@@ -154,6 +169,16 @@ type Skipped struct {
 	To   int64 `json:"to"`
 	// Modes has the escape sequences that take a terminal from its default modes to those at the offset To.
 	Modes string `json:"modes,omitempty"`
+	// Whole says that the preceding Transcript frames have all lines of the skipped output.
+	Whole bool `json:"whole,omitempty"`
+}
+
+// View is the payload of Seen. It says what the user saw when typing the keys that follow. If the keys are stale, the
+// session host closes the connection without reading them.
+type View struct {
+	Offset int64         // the output below this offset was on the screen
+	Clock  time.Duration // the time since Attached arrived
+	Quiet  bool          // the client has heard nothing for several seconds, so it should have all output
 }
 
 // AttachedAnswer is the payload of Attached.
@@ -172,6 +197,8 @@ type AttachedAnswer struct {
 	Window int `json:"window,omitempty"`
 	// Confirm says that the session host waits for Received.
 	Confirm bool `json:"confirm,omitempty"`
+	// Text confirms AttachRequest.Text.
+	Text bool `json:"text,omitempty"`
 }
 
 // InfoAnswer is the payload of Info.
@@ -332,6 +359,27 @@ func AppendOffset(b []byte, t Type, offset int64) []byte {
 func AppendLost(b []byte, from, to int64) []byte {
 	p := binary.BigEndian.AppendUint64(nil, uint64(from))
 	return Append(b, Lost, binary.BigEndian.AppendUint64(p, uint64(to)))
+}
+
+// AppendSeen appends a Seen frame.
+func AppendSeen(b []byte, view View) []byte {
+	p := binary.BigEndian.AppendUint64(make([]byte, 0, seenLen), uint64(view.Offset))
+	p = binary.BigEndian.AppendUint64(p, uint64(view.Clock.Milliseconds()))
+	var flags byte
+	if view.Quiet {
+		flags = 1
+	}
+	return Append(b, Seen, append(p, flags))
+}
+
+// ParseSeen reads the payload of Seen.
+func ParseSeen(p []byte) (View, error) {
+	if len(p) < seenLen {
+		return View{}, fmt.Errorf("%w: a Seen frame has %d bytes, not %d", ErrMalformed, len(p), seenLen)
+	}
+	offset, err := parseOffset(p)
+	clock := time.Duration(binary.BigEndian.Uint64(p[8:])) * time.Millisecond
+	return View{Offset: offset, Clock: clock, Quiet: p[16]&1 != 0}, err
 }
 
 // AppendResize appends a Resize frame.

@@ -1,0 +1,202 @@
+package shim
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// A transcript is the text that a terminal would show after a session's output, without what the program has erased.
+//
+// The invariant: live output never waits for a transcript, and building one reads at most maxScan bytes of the spool. A
+// goroutine therefore saves the emulated screen in TranscriptFile after each markEvery bytes. Between two saves, the
+// session host keeps no screen in memory.
+const (
+	markEvery = 1 << 20
+	maxScan   = 8 << 20
+	// savePause limits the CPU time that a flood of output costs. Of such a flood, only the last maxScan bytes are read.
+	savePause = 500 * time.Millisecond
+	// maxSavedScreen limits TranscriptFile, in bytes.
+	maxSavedScreen = 16 << 20
+)
+
+// savedScreen is the content of TranscriptFile.
+type savedScreen struct {
+	Offset    int64  `json:"offset"` // where the output continues
+	Rows      int    `json:"rows"`
+	Cols      int    `json:"cols"`
+	Truncated bool   `json:"truncated,omitempty"`
+	Snapshot  []byte `json:"snapshot"` // see ansi.Screen.Snapshot
+}
+
+// storedOutput is the spool of a running session or of an ended one.
+type storedOutput interface {
+	State() outputspool.State
+	Cursor(from int64) *outputspool.Cursor
+}
+
+type transcript struct {
+	*ansi.Screen
+	end     int64 // the offset after the output that the screen has read
+	hasGaps bool
+}
+
+// transcribe emulates the output up to `end`. `marks` has the recent marks of a running terminal, if there is one.
+func transcribe(dir string, output storedOutput, marks []checkpoint, end int64) *transcript {
+	start, isSaved := loadScreen(dir)
+	hadTerminal := isSaved || marks != nil
+	switch {
+	case isSaved && end-start.Offset <= maxScan:
+	case marks != nil:
+		first := marks[0]
+		start = savedScreen{first.offset, int(first.size.rows), int(first.size.cols), first.offset > 0, first.modes.Set()}
+	case end > maxScan:
+		start = savedScreen{Offset: nextBoundary(output.Cursor(end - maxScan)), Rows: start.Rows, Cols: start.Cols, Truncated: true}
+	}
+	t := &transcript{Screen: ansi.NewScreen(start.Rows, start.Cols), end: start.Offset, hasGaps: start.Truncated}
+	t.ImpliesReturn = !hadTerminal
+	t.Scan(start.Snapshot)
+	cursor := output.Cursor(start.Offset)
+	defer cursor.Close()
+	for _, mark := range marks {
+		if mark.offset >= start.Offset {
+			t.readUpTo(cursor, mark.offset)
+			t.Resize(int(mark.size.rows), int(mark.size.cols))
+		}
+	}
+	t.readUpTo(cursor, end)
+	t.end = min(cursor.At(), end) // after a power failure, the saved screen can be ahead of the spool
+	if t.Pending() < frame.MaxData {
+		t.end = max(t.end-int64(t.Pending()), 0) // the next reader needs the whole sequence
+	}
+	return t
+}
+
+// readUpTo stops early if the spool is unreadable. The cursor that sends the rest of the output then reports the error.
+func (t *transcript) readUpTo(cursor *outputspool.Cursor, end int64) {
+	for cursor.At() < end {
+		chunk, ok, err := cursor.Next(int(min(end-cursor.At(), frame.MaxData)))
+		if !ok || err != nil {
+			return
+		}
+		t.hasGaps = t.hasGaps || chunk.Data == nil
+		t.Scan(chunk.Data)
+	}
+}
+
+func (t *transcript) isTruncated() bool { return t.hasGaps || t.Truncated() }
+
+// appendFrames appends the frames that replace the output from an offset on with `text`. It returns the Skip frame too.
+func (t *transcript) appendFrames(b []byte, from int64, text []byte) ([]byte, frame.Skipped) {
+	skip := frame.Skipped{From: from, To: max(t.end, from), Whole: from == 0 && !t.isTruncated()}
+	if excess := len(text) - frame.MaxTranscript; excess > 0 {
+		text = text[excess+ansi.Boundary(text[excess:]):]
+		skip.Whole = false
+	}
+	for piece := range slices.Chunk(text, frame.MaxData) {
+		b = frame.Append(b, frame.Transcript, piece)
+	}
+	return frame.AppendJSON(b, frame.Skip, skip), skip
+}
+
+// hasTranscript reports whether an ended session had a terminal, and a session host that saves transcripts.
+func hasTranscript(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, TranscriptFile))
+	return err == nil
+}
+
+func loadScreen(dir string) (saved savedScreen, ok bool) {
+	content, err := durable.ReadPrivate(filepath.Join(dir, TranscriptFile), maxSavedScreen)
+	if err != nil || json.Unmarshal(content, &saved) != nil || saved.Offset < 0 {
+		return savedScreen{}, false
+	}
+	return saved, true
+}
+
+// save does not sync the file, because the spool is not synced either. If it fails, later transcripts start at a mark.
+func (t *transcript) save(dir string) {
+	saved := savedScreen{Offset: t.end, Truncated: t.isTruncated(), Snapshot: t.Snapshot()}
+	saved.Rows, saved.Cols = t.Size()
+	content, _ := json.Marshal(saved) // it has only numbers and bytes
+	path := filepath.Join(dir, TranscriptFile)
+	if os.WriteFile(path+".new", content, 0o600) != nil || os.Rename(path+".new", path) != nil {
+		os.Remove(path + ".new")
+	}
+}
+
+// transcribe returns the transcript of all output so far.
+func (s *session) transcribe() *transcript {
+	s.transcribing.Lock() // only one screen is in memory at a time
+	defer s.transcribing.Unlock()
+	if s.terminal == nil {
+		return transcribe(s.cfg.Dir, s.spool, nil, s.spool.State().End)
+	}
+	marks, end := s.terminal.recentMarks()
+	return transcribe(s.cfg.Dir, s.spool, marks, end)
+}
+
+// keepTranscript saves the screen after each new mark, until the command has exited.
+func (s *session) keepTranscript() {
+	for {
+		select {
+		case <-s.terminal.marked:
+		case <-s.exited:
+			if len(s.terminal.marked) == 0 {
+				return
+			}
+			continue
+		}
+		t := s.transcribe()
+		if !s.removed() {
+			t.save(s.cfg.Dir)
+		}
+		if t.end > tailSize {
+			debug.FreeOSMemory() // an idle session would otherwise keep the garbage for minutes
+		}
+		select {
+		case <-time.After(savePause):
+		case <-s.exited:
+		}
+	}
+}
+
+// wantsTranscript reports whether a client that has the output below `from` gets the transcript of a terminal.
+func wantsTranscript(a frame.AttachRequest, from, end int64) bool {
+	isFirstLook := from == 0 && !a.Reconnect
+	return a.Transcript && end > from && (isFirstLook || end-from > tailSize)
+}
+
+// appendTranscript appends the transcript if the client has asked for one. It returns the offset at which the output continues.
+func (c *conn) appendTranscript(b []byte, from, end int64) ([]byte, int64) {
+	isReturn := c.s.terminal != nil && wantsTranscript(c.request, from, end)
+	if !isReturn && !c.request.Text {
+		return b, from
+	}
+	t := c.s.transcribe()
+	var text []byte
+	if c.request.Text {
+		text = t.Text()
+	} else {
+		t.Resize(int(c.size.rows), int(c.size.cols))
+		text = t.Repaint()
+	}
+	b, skip := t.appendFrames(b, from, text)
+	c.s.terminal.requestSave()
+	c.outbox.lock <- struct{}{}
+	defer func() { <-c.outbox.lock }()
+	tail := &c.outbox.tail
+	tail.begun = true
+	tail.skipEnd = skip.To
+	if !skip.Whole {
+		tail.missedEnd = skip.To
+	}
+	return b, skip.To
+}

@@ -1,0 +1,145 @@
+package shim
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// recording is the output of a terminal session, without a program.
+type recording struct {
+	t        testing.TB
+	dir      string
+	spool    *outputspool.Spool
+	terminal *terminal
+}
+
+func newRecording(t testing.TB) *recording {
+	r := &recording{t: t, dir: t.TempDir(), terminal: newTerminal(nil, windowSize{24, 80})}
+	var err error
+	if r.spool, err = outputspool.Create(filepath.Join(r.dir, SpoolDir), 16<<20, true); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.spool.Close() })
+	return r
+}
+
+// print records output. If `saves` is set, the screen is saved at each mark, as by a session host that keeps up.
+func (r *recording) print(output string, saves bool) {
+	for len(output) > 0 {
+		n := min(len(output), 4093) // a prime, so that records end inside sequences and characters
+		record := append(make([]byte, outputspool.Room), output[:n]...)
+		if _, _, err := r.spool.Record(outputspool.Stdout, record); err != nil {
+			r.t.Fatal(err)
+		}
+		r.terminal.scan([]byte(output[:n]))
+		output = output[n:]
+		if saves && len(r.terminal.marked) > 0 {
+			<-r.terminal.marked
+			r.transcript().save(r.dir)
+		}
+	}
+}
+
+func (r *recording) transcript() *transcript {
+	marks, end := r.terminal.recentMarks()
+	return transcribe(r.dir, r.spool, marks, end)
+}
+
+func spinner(size int) string {
+	const picture = "\x1b[2K\x1b[1A\x1b[2K\x1b[G\x1b[33m⠋\x1b[39m Thinking\r\n╰──────────╯"
+	return "\r\n" + strings.Repeat(picture, size/len(picture)) + "\x1b[2K\x1b[1A\x1b[2K\x1b[G"
+}
+
+func TestTranscriptOutlivesDeletedOutput(t *testing.T) {
+	r := newRecording(t)
+	r.print("first\r\n"+spinner(20<<20)+"last", true)
+	got := r.transcript()
+	if text := string(got.Text()); text != "first\nlast\n" || got.isTruncated() || r.spool.State().Oldest == 0 {
+		t.Errorf("got %q, truncated %t, spool %+v", text, got.isTruncated(), r.spool.State())
+	}
+	if text := string(transcribe(r.dir, r.spool, nil, r.spool.State().End).Text()); text != "first\nlast\n" {
+		t.Errorf("after the session host has exited: got %q", text)
+	}
+}
+
+func TestTranscriptOfFloodStartsAtMark(t *testing.T) {
+	r := newRecording(t)
+	r.print("first\r\n\x1b[?1049h", true)
+	r.print("\x1b[?1049l"+strings.Repeat("noise\r\n", maxScan/7+1)+"last", false)
+	got := r.transcript()
+	if !strings.HasSuffix(string(got.Repaint()), "noise\r\nlast") || !got.isTruncated() {
+		t.Errorf("truncated %t, repaint of %d bytes", got.isTruncated(), len(got.Repaint()))
+	}
+}
+
+func TestTranscriptEndsBeforeIncompleteSequence(t *testing.T) {
+	for _, rest := range []string{"\x1b[3", "\x1b]0;title", "\xe4\xb8"} {
+		r := newRecording(t)
+		r.print("text"+rest, false)
+		if end := r.transcript().end; end != 4 {
+			t.Errorf("%q: the transcript ends at %d, want 4", rest, end)
+		}
+	}
+}
+
+func FuzzSavedScreen(f *testing.F) {
+	f.Add(`{"offset":2,"rows":24,"cols":80,"snapshot":"aGk="}`)
+	f.Add(`{"offset":9000000000,"rows":-1,"cols":9000000000}`)
+	f.Add(`{"offset":-1`)
+	f.Fuzz(func(t *testing.T, content string) {
+		r := newRecording(t)
+		r.print("hi there", false)
+		if err := os.WriteFile(filepath.Join(r.dir, TranscriptFile), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if end := r.transcript().end; end < 0 || end > 8 {
+			t.Errorf("the transcript ends at %d", end)
+		}
+	})
+}
+
+func TestStaleKeys(t *testing.T) {
+	const end = 100
+	for _, c := range []struct {
+		name  string
+		view  frame.View
+		after time.Duration
+		want  bool
+	}{
+		{"on time, output under way", frame.View{Offset: 50, Clock: time.Minute}, time.Minute + maxKeyDelay, false},
+		{"late, nothing unseen", frame.View{Offset: end, Clock: time.Second}, time.Hour, false},
+		{"late, unseen output", frame.View{Offset: 99, Clock: time.Second}, 2*time.Second + maxKeyDelay, true},
+		{"quiet, nothing unseen", frame.View{Offset: end, Clock: time.Minute, Quiet: true}, time.Minute, false},
+		{"only the output is stalled", frame.View{Offset: 99, Clock: time.Minute, Quiet: true}, time.Minute, true},
+	} {
+		start := time.Now()
+		clock := keyClock{arrived: start}
+		if got := clock.isStale(c.view, end, start.Add(c.after)); got != c.want {
+			t.Errorf("%s: got %t", c.name, got)
+		}
+	}
+}
+
+// BenchmarkLongestTranscript measures the most work that a return to a session can cause.
+func BenchmarkLongestTranscript(b *testing.B) {
+	var log strings.Builder
+	for n := 0; log.Len() < maxScan-markEvery; n++ {
+		fmt.Fprintf(&log, "\x1b[32mok\x1b[0m compiled package %d of the project in 0.%03d seconds\r\n", n, n%1000)
+	}
+	for name, output := range map[string]string{"spinner": spinner(maxScan - markEvery), "log": log.String()} {
+		b.Run(name, func(b *testing.B) {
+			r := newRecording(b)
+			r.print(output, false)
+			for b.Loop() {
+				r.transcript().Repaint()
+			}
+		})
+	}
+}

@@ -1,0 +1,60 @@
+package session
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/text/nameset"
+)
+
+// gatherFor is how long the table waits for more machines after one has responded.
+const gatherFor = time.Second
+
+// earlyOverview prints the overview while slow machines are still being asked. Machines that respond together are
+// sorted together. It is safe for concurrent use.
+type earlyOverview struct {
+	mu      sync.Mutex
+	table   overview
+	waiting []fanout.Done
+	timer   *time.Timer
+	err     error
+}
+
+// add implements fanout.Selection.Arrived.
+func (e *earlyOverview) add(c *command.Call, done fanout.Done) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.waiting = append(e.waiting, done)
+	if len(e.waiting) > 1 {
+		return
+	}
+	e.timer = time.AfterFunc(gatherFor, func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.flush(c)
+	})
+}
+
+// flush prints the waiting machines. The caller holds the mutex.
+func (e *earlyOverview) flush(c *command.Call) {
+	slices.SortStableFunc(e.waiting, func(a, b fanout.Done) int { return nameset.Compare(a.Name, b.Name) })
+	if e.err == nil {
+		e.err = e.table.print(c, e.waiting)
+	}
+	e.waiting = nil
+}
+
+// finish prints the rest. A timer that has already fired then finds nothing to print.
+func (e *earlyOverview) finish(c *command.Call) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.timer != nil {
+		e.timer.Stop()
+	}
+	e.flush(c)
+	e.table.printNotes(c)
+	return e.err
+}

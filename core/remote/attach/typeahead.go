@@ -1,0 +1,40 @@
+package attach
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+)
+
+const discardedKeys = "discarded the keys that you typed before seeing this output"
+
+// guardKeys returns the hooks with which a session drops keys that were typed at an outdated screen.
+func guardKeys(c *command.Call, announce func(text string)) *agentclient.Keyboard {
+	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
+	return &agentclient.Keyboard{Drain: func() bool { return drain(fd) }, Discarded: func() { announce(discardedKeys) }}
+}
+
+// drain reads the input that waits in a terminal, and reports whether there was any.
+func drain(fd int) (found bool) {
+	const maxReads = 1024 // a paste may never end
+	buf := make([]byte, os.Getpagesize())
+	for range maxReads {
+		var readable unix.FdSet
+		readable.Set(fd)
+		ready, err := unix.Select(fd+1, &readable, nil, nil, &unix.Timeval{}) // on macOS, poll does not work on terminals
+		if err == unix.EINTR {
+			continue
+		}
+		if ready <= 0 {
+			break
+		}
+		if n, _ := unix.Read(fd, buf); n <= 0 {
+			break
+		}
+		found = true
+	}
+	return found
+}
