@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,6 +30,8 @@ const bootJitter = time.Minute
 type Reader struct {
 	Dir string // the directory of the custom facts
 	Log hclog.Logger
+	// Sessions is called only if the machine's owner has asked for the counts.
+	Sessions func() wire.SessionCounts
 
 	last       atomic.Pointer[map[string]string]
 	refreshing atomic.Bool // a Read that Fresh has started has not returned
@@ -84,6 +87,11 @@ func (r *Reader) Read() {
 	facts[wire.FactHostname], _ = os.Hostname()
 	facts[wire.FactBootTime] = r.steadyBoot(bootTime())
 	facts[wire.FactUTCOffset] = time.Now().In(clock.Zone()).Format(wire.UTCOffsetLayout)
+	if facts[wire.FactReportSessions] == "yes" {
+		counts := r.Sessions()
+		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
+		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.Unread)
+	}
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	r.last.Store(&facts)
 }

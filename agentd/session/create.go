@@ -93,6 +93,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	cfg.Cgroup = m.cgroupOf(id)
 	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id)
+	if req.Name != "" {
+		cfg.Env = append(cfg.Env, "FLEET_SESSION_NAME="+req.Name)
+	}
 	cfg.Env = append(cfg.Env, Variables(filepath.Dir(m.Dir))...)
 	if len(o.Carry) > 0 {
 		err = m.startCarried(ctx, rec, cfg, o)

@@ -35,3 +35,22 @@ func (m *Manager) checkNameIsFree(ctx context.Context, name string) error {
 	}
 	return err
 }
+
+// CountNamed counts the named sessions of all users that are waiting or unread. Of a user's sessions with one name, only the
+// latest counts, because the name leads to no other.
+func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts) {
+	all, _ := m.List(ctx) // the readiness probe reports an unreadable directory
+	seen := map[[2]string]bool{}
+	for _, s := range all {
+		key := [2]string{cmp.Or(s.Person, s.By.Name), s.Name}
+		switch {
+		case s.Name == "", seen[key]:
+		case s.Alert != "":
+			counts.Waiting++
+		case s.Unread && s.CutOff != wire.OrderKilled: // whoever kills a session knows that it has ended
+			counts.Unread++
+		}
+		seen[key] = true
+	}
+	return counts
+}

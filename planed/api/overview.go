@@ -14,7 +14,7 @@ import (
 func (a *API) overview(c *call) error { return c.answerOr(a.wholeOverview(c.ctx(), c.by())) }
 
 func (a *API) wholeOverview(ctx context.Context, by machine.By) (wire.Overview, error) {
-	return a.gather(ctx, by, a.addMachines, a.addOrders, a.addRotations, a.addExpiring)
+	return a.gather(ctx, by, a.addMachines, a.addOrders, a.addRotations, a.addExpiring, a.addSessions)
 }
 
 // ServerOverview returns the part of the overview that is about the server itself, and about keys.
@@ -108,4 +108,17 @@ func (a *API) addRotations(ctx context.Context, _ machine.By, doc *wire.Overview
 		}
 	}
 	return nil
+}
+
+func (a *API) addSessions(ctx context.Context, _ machine.By, doc *wire.Overview) error {
+	selection := a.selection()
+	selection.Blocker = machine.TermSessions
+	selection.Presence = wire.Present
+	found, err := a.Store.FindMachines(ctx, selection, wire.MachinePlace{}, wire.MaxMachineSessions)
+	for _, place := range found {
+		if row, err := a.Store.Machine(ctx, place.ID); err == nil { // it may have been deleted just now
+			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: place.Name, ID: place.ID, Counts: wire.SessionCountsOf(row.Told.Facts)})
+		}
+	}
+	return err
 }

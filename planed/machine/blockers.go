@@ -29,8 +29,15 @@ func (r *Row) BlockerCodes() (codes []string) {
 	for _, b := range r.allBlockers() {
 		codes = append(codes, b.Code)
 	}
+	if wire.SessionCountsOf(r.Told.Facts) != (wire.SessionCounts{}) {
+		codes = append(codes, TermSessions)
+	}
 	return codes
 }
+
+// TermSessions is indexed like the code of a blocker, so that the stores can find machines with waiting or unread sessions.
+// It is not a blocker, and no count of blockers includes it.
+const TermSessions = "#sessions"
 
 // ShowsBlocker reports whether a code of BlockerCodes applies to a machine with this presence.
 func ShowsBlocker(code, presence string) bool {

@@ -93,6 +93,7 @@ type Notifier struct {
 	batches      map[batchName]*failedBatch // the batches that were read in this round
 	unchecked    []string                   // the machines that reportChecks looks at next
 	checkRetries map[string]*scheduled      // its failed attempts, by machine ID
+	sessionsDue  map[string]*scheduled      // when reportSessions may send again, by machine ID
 }
 
 // scheduled is an event that waits to be sent.
@@ -139,7 +140,7 @@ func (n *Notifier) Run(ctx context.Context) {
 		if !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportChecks(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportChecks(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()

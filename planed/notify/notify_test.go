@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -42,6 +43,8 @@ type plane struct {
 	has     []wire.MachineRelease // the versions of every machine
 	reason  string                // why every agent has stopped; "" if they run
 	checks  []string              // the failing checks of every machine
+
+	sessions wire.SessionCounts // of the machine web
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
@@ -103,6 +106,9 @@ func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.MachinePlace, _ int) (found []wire.MachinePlace, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if sel.Blocker == machine.TermSessions && p.sessions != (wire.SessionCounts{}) {
+		return []wire.MachinePlace{{ID: "web"}}, nil
+	}
 	for id, t := range p.trouble {
 		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
 			t |= absent
@@ -124,6 +130,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	}
 	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	told.Releases = p.has
+	told.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
 	for _, name := range p.checks {
 		told.Blockers = append(told.Blockers, wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check " + name + " fails"})
 	}

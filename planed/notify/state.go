@@ -25,6 +25,8 @@ type state struct {
 	Problems map[string]string `json:"problems,omitempty"`
 	// Checks has the failing checks of the machines that were reported as unhealthy, by machine ID.
 	Checks map[string]knownChecks `json:"checks,omitempty"`
+	// Sessions has the reported counts, by machine ID.
+	Sessions map[string]wire.SessionCounts `json:"sessions,omitempty"`
 }
 
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
@@ -82,6 +84,10 @@ func (n *Notifier) load(ctx context.Context) error {
 		n.state.Checks = map[string]knownChecks{}
 	}
 	n.checkRetries = map[string]*scheduled{}
+	if n.state.Sessions == nil {
+		n.state.Sessions = map[string]wire.SessionCounts{}
+	}
+	n.sessionsDue = map[string]*scheduled{}
 	if n.state.Problems == nil {
 		n.state.Problems = map[string]string{}
 	}

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
@@ -15,7 +16,7 @@ func TestWebhook(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed (Debian: package curl)")
 	}
-	type message struct{ Text, Content, Event, Query string }
+	type message struct{ Text, Content, Event, Query, Plain string }
 	got := make(chan message, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -25,7 +26,11 @@ func TestWebhook(t *testing.T) {
 			w.WriteHeader(http.StatusInternalServerError)
 		default:
 			m := message{Query: r.URL.RawQuery}
-			json.NewDecoder(r.Body).Decode(&m) // the comparison shows an error
+			body, _ := io.ReadAll(r.Body) // the comparison shows an error
+			if r.Header.Get("Content-Type") == "text/plain" {
+				m.Plain = string(body)
+			}
+			json.Unmarshal(body, &m)
 			got <- m
 		}
 	}))
@@ -41,8 +46,9 @@ func TestWebhook(t *testing.T) {
 	}
 	const text = `fleet: "web\1" is absent`
 	for format, want := range map[string]message{
-		"":     {Text: text, Content: text, Event: wire.NotifyAbsent, Query: "a[1-2]={x,y}"},
-		"text": {Text: text, Query: "a[1-2]={x,y}"},
+		"":      {Text: text, Content: text, Event: wire.NotifyAbsent, Query: "a[1-2]={x,y}"},
+		"plain": {Plain: text + "\n", Query: "a[1-2]={x,y}"},
+		"text":  {Text: text, Query: "a[1-2]={x,y}"},
 	} {
 		t.Setenv("NOTIFY_FORMAT", format)
 		if err := send("/hook?a[1-2]={x,y}"); err != nil {

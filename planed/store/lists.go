@@ -87,7 +87,7 @@ type Census struct {
 // AddBlocker counts n machines with this presence under one of their machine.Row.BlockerCodes.
 func (c *Census) AddBlocker(code, presence string, n int) {
 	fits := len(c.Blockers) < MaxGroups || c.Blockers[code] > 0
-	if fits && machine.ShowsBlocker(code, presence) {
+	if fits && code != machine.TermSessions && machine.ShowsBlocker(code, presence) {
 		c.Blockers[code] += n
 	}
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,6 +151,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 	default:
 		lines = contentLines(n, s.Caller)
 	}
+	lines = append(lines, sessionLines(s.Overview.Sessions, isGreeting)...)
 	heads := []string{head}
 	if len(head) > termtable.Of(c.Call).Width {
 		heads = strings.SplitAfterN(head, ": ", 2)
@@ -158,6 +160,18 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 		c.Stdout.Printf("%s\n", line)
 	}
 	return nil
+}
+
+// sessionLines names the machines whose sessions need their user. A greeting has room for only a few.
+func sessionLines(machines []wire.MachineSessions, isGreeting bool) (lines []string) {
+	if isGreeting {
+		machines = machines[:min(len(machines), wire.OverviewNames)]
+	}
+	for _, m := range machines {
+		name := cmp.Or(m.Name, m.ID)
+		lines = append(lines, fmt.Sprintf("%s: %s; see %s", name, m.Counts, command.Quote("fleet", "sessions", name)))
+	}
+	return lines
 }
 
 // surelyStarting counts the machines that accept no work for no other reason. It can be too low, because the states overlap.

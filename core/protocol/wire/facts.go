@@ -24,7 +24,8 @@ const (
 // UTCOffsetLayout is the layout of FactUTCOffset for package time.
 const UTCOffsetLayout = "-07:00"
 
-var builtInFacts = []string{FactDistribution, FactDistributionVersion, FactKernel, FactHostname, FactBootTime, FactRebootDue, FactUTCOffset}
+var builtInFacts = []string{FactDistribution, FactDistributionVersion, FactKernel, FactHostname, FactBootTime, FactRebootDue, FactUTCOffset,
+	FactSessionsWaiting, FactSessionsUnread}
 
 // IsBuiltInFact reports whether agentd finds the fact by itself. A file on the machine cannot set such a fact.
 func IsBuiltInFact(key string) bool { return slices.Contains(builtInFacts, key) }

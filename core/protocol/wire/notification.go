@@ -13,6 +13,7 @@ const (
 	NotifyWarning      = "machine.warning" // see ConcernVersion, ConcernHealth and ConcernDepot
 	NotifyRecovered    = "machine.recovered"
 	NotifyStuck        = "machine.stuck"
+	NotifySessions     = "machine.sessions" // see SessionCounts
 	NotifyBatchPaused  = "batch.paused"
 	NotifyOrderFailed  = "order.failed"
 	NotifyManyAbsent   = "machines.absent"

@@ -2,7 +2,8 @@
 # An example for planed serve --notify that posts the document to a webhook. It needs curl.
 #
 #   NOTIFY_URL     the webhook
-#   NOTIFY_FORMAT  optional: "text" posts only the field "text", for a service that refuses other fields
+#   NOTIFY_FORMAT  optional: "text" posts only the field "text", for a service that refuses other fields;
+#                  "plain" posts only the summary and no JSON, for ntfy
 #
 # It adds the summary to the document as "text" and as "content", the fields that chat services show.
 set -eu
@@ -11,18 +12,24 @@ set -eu
 # quoted prints its argument as a string of JSON, which is also a string of curl's configuration.
 quoted() { printf '"%s"' "$(printf %s "$1" | tr -d '[:cntrl:]' | sed 's/[\\"]/\\&/g')"; }
 
-case $NOTIFY_URL in https://chat.googleapis.com/*) : "${NOTIFY_FORMAT:=text}" ;; esac
+case $NOTIFY_URL in
+https://chat.googleapis.com/*) : "${NOTIFY_FORMAT:=text}" ;;
+https://ntfy.sh/*[?\&]tpl=* | https://ntfy.sh/*[?\&]template=*) ;; # a template reads the JSON
+https://ntfy.sh/*) : "${NOTIFY_FORMAT:=plain}" ;;
+esac
+type=application/json
 message=$(quoted "fleet: ${FLEET_SUMMARY:-}")
 document=$(cat)
 case ${NOTIFY_FORMAT:-} in
+plain) body="fleet: ${FLEET_SUMMARY:-}" type=text/plain ;;
 text) body="{\"text\":$message}" ;;
 '') body="{\"text\":$message,\"content\":$message,${document#?}" ;;
-*) echo "NOTIFY_FORMAT must be text or empty" >&2; exit 2 ;;
+*) echo "NOTIFY_FORMAT must be text, plain or empty" >&2; exit 2 ;;
 esac
 
 # The URL often contains a secret, so it is not an argument: other users can see arguments.
 status=$(printf '%s\n' "$body" | curl --silent --show-error --globoff --max-time 25 --output /dev/null --write-out '%{http_code}' \
-  --header 'Content-Type: application/json' --data-binary @- --config /dev/fd/3 3<<END
+  --header "Content-Type: $type" --data-binary @- --config /dev/fd/3 3<<END
 url = $(quoted "$NOTIFY_URL")
 END
 )

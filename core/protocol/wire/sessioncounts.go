@@ -1,0 +1,57 @@
+package wire
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// A machine reports the two counts as facts only if its owner has set the custom fact FactReportSessions to "yes".
+const (
+	FactReportSessions  = "report_sessions"
+	FactSessionsWaiting = "sessions_waiting"
+	FactSessionsUnread  = "sessions_unread"
+)
+
+// SessionCounts counts the named sessions of a machine that need their user. It is all that the plane learns about them.
+type SessionCounts struct {
+	Waiting int `json:"waiting"` // rang the bell or sent a notification, and nobody has typed since
+	Unread  int `json:"unread"`  // finished, and nobody has read the output
+}
+
+// MachineSessions is an entry of Overview.Sessions.
+type MachineSessions struct {
+	Name   string        `json:"name"`
+	ID     string        `json:"id"`
+	Counts SessionCounts `json:"counts"`
+}
+
+// MaxMachineSessions limits Overview.Sessions.
+const MaxMachineSessions = 10
+
+// SessionCountsOf reads the counts in a machine's facts. A missing or invalid count is 0.
+func SessionCountsOf(facts map[string]string) SessionCounts {
+	count := func(key string) int {
+		n, err := strconv.ParseUint(facts[key], 10, 16)
+		if err != nil {
+			return 0
+		}
+		return int(n)
+	}
+	return SessionCounts{Waiting: count(FactSessionsWaiting), Unread: count(FactSessionsUnread)}
+}
+
+// String describes the counts that are not 0.
+func (c SessionCounts) String() string {
+	var parts []string
+	add := func(n int, singular, plural string) {
+		if n == 1 {
+			parts = append(parts, "1 session "+singular)
+		} else if n > 1 {
+			parts = append(parts, fmt.Sprintf("%d sessions %s", n, plural))
+		}
+	}
+	add(c.Waiting, "is waiting for input", "are waiting for input")
+	add(c.Unread, "has finished and is unread", "have finished and are unread")
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,75 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// sessionsEvery is the least time between two notifications about one machine's sessions, in rounds.
+const sessionsEvery = 6
+
+// reportSessions sends a notification when more of a machine's sessions are waiting or unread than were last reported.
+// A lower count is only recorded, because the user has dealt with those sessions.
+func (n *Notifier) reportSessions(ctx context.Context) error {
+	now := time.Now()
+	selection := store.Selection{Blocker: machine.TermSessions, Policy: n.Policy, Now: now}
+	found, err := n.Store.FindMachines(ctx, selection, wire.MachinePlace{}, math.MaxInt)
+	if err != nil {
+		return err
+	}
+	current := map[string]bool{}
+	for _, m := range found {
+		current[m.ID] = true
+	}
+	for id := range n.state.Sessions {
+		if !current[id] {
+			delete(n.state.Sessions, id)
+			n.changed = true
+		}
+	}
+	for id, s := range n.sessionsDue {
+		if !current[id] && now.After(s.due) {
+			delete(n.sessionsDue, id)
+		}
+	}
+	for id := range current { // in random order, so that the time limit starves no machine
+		if err := n.reportSessionsOf(ctx, id, now); err != nil || time.Since(now) > roundLimit {
+			return err
+		}
+	}
+	return nil
+}
+
+func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Time) error {
+	s := cmp.Or(n.sessionsDue[id], new(scheduled))
+	if s.failures == 0 {
+		s.noticed = now
+	}
+	doc, err := n.about(ctx, id, s)
+	if doc == nil {
+		return err
+	}
+	counts := wire.SessionCountsOf(doc.Machine.Facts)
+	reported := n.state.Sessions[id]
+	settled := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
+	if counts != settled && !now.Before(s.due) {
+		doc.Event = wire.NotifySessions
+		doc.Summary = cmp.Or(doc.Machine.Name, id) + ": " + counts.String()
+		if n.attempt(ctx, doc, s) {
+			settled = counts
+			s = &scheduled{due: now.Add(sessionsEvery * n.Policy.MinGap())}
+		}
+		n.sessionsDue[id] = s
+	}
+	if settled != reported {
+		n.state.Sessions[id] = settled
+		n.changed = true
+	}
+	return nil
+}

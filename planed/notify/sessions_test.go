@@ -1,0 +1,38 @@
+package notify
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestSessionsAreReportedOncePerIncrease(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		const round = 11 * time.Second
+		count := func(waiting, unread int) {
+			p.locked(func() { p.sessions = wire.SessionCounts{Waiting: waiting, Unread: unread} })
+		}
+		count(1, 0)
+		p.expect(round, "web: 1 session is waiting for input")
+
+		count(0, 0) // answered, and waiting again within the rate limit
+		p.expect(round)
+		count(1, 0)
+		p.expect(round)
+		p.expect(time.Hour, "web: 1 session is waiting for input")
+
+		count(2, 1)
+		p.expect(time.Hour, "web: 2 sessions are waiting for input, 1 session has finished and is unread")
+		p.stop()
+		p.start()
+		count(0, 1)
+		p.expect(time.Hour)
+
+		p.locked(func() { p.offline = true })
+		count(0, 3)
+		p.expect(time.Minute)
+		p.locked(func() { p.offline = false })
+		p.expect(time.Hour, "web: 3 sessions have finished and are unread")
+	})
+}
