@@ -68,6 +68,7 @@ mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
 
 	r.types("box", "Copy a tool's credentials")
 	r.types("box", "Start a long job")
+	r.types("box", "Get notified when an agent needs you")
 	onLaptop(`for verb in rm clean; do fleet workspace $verb box fix 2>&1 | grep 'fleet kill box job$'; done
 fleet uninstall box 2>&1 | grep 'fleet workspace ls box '`)
 	onLaptop(repairPrepare)

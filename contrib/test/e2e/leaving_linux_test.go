@@ -53,6 +53,9 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("names", devBox.findsSessions)
 	run("two windows", devBox.followsWindowThatTypes)
 	run("screen", devBox.showsSameScreenAsTmux)
+	run("transcript", devBox.showsTranscript)
+	run("piped keys", devBox.takesPipedKeys)
+	run("blind keys", devBox.discardsBlindKeys)
 	b.renewsMeetingAndLogin() // not a subtest, because its plane must go on
 
 	w.sh(b.h, "dana", "chmod 500 "+dataGlob+"/sessions") // a session then keeps only 4 MiB

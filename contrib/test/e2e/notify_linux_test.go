@@ -70,6 +70,16 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 	w.install(h, "dana", "box")
 	w.must("fleet", "order", "submit", "box", "--id", "backup", "--sign-key", w.lab.KeyPath(), "--", "sh", "-c", "exit 3")
 	hear("order.failed", "order backup failed on box: exit code 3")
+	w.must("fleet", "exec", "box", "--", "sh", "-c", `echo report_sessions=yes >"$FLEET_FACTS/sessions"`)
+	w.must("fleet", "exec", "-t", "--detach", "--name", "confidential", "box", "--", "sh", "-c", `printf '\a'; exec cat`)
+	hear("machine.sessions", "box: 1 session is waiting for input")
+	if overview := w.must("fleet", "overview"); !strings.Contains(overview, "box: 1 session is waiting") || strings.Contains(got.String(), "confidential") {
+		t.Errorf("overview:\n%s\nreceived:\n%s", overview, got.String())
+	}
+	if faults := w.run("fleet", "overview", "--check").out + w.sh(h, "root", "curl -s http://127.0.0.1:9464/metrics | grep ^fleet_machines"); strings.Contains(faults, "session") {
+		t.Errorf("a waiting session counts as a fault:\n%s", faults)
+	}
+	w.must("fleet", "kill", "box", "confidential")
 	w.sh(h, "root", "chmod -x /usr/bin/webhook.sh")
 	w.must("fleet", "drain", "box")
 	w.nothing(h, "root", "planed status --data /var/lib/fleet | grep -q 'has failed: .*webhook.sh' || echo the status shows no failure")

@@ -27,6 +27,7 @@ func (b devBox) findsSessions() {
 	shell.leaves()
 	for i, args := range [][]string{{"shell", "box", "--name", "api"}, {"attach", "box"}, {"attach", "box", "api", "--via-depot"}} {
 		shell = b.typing(args...)
+		shell.shows(" iutf8")
 		shell.answers(fmt.Sprint("echo $kept-", i), fmt.Sprint("value-", i))
 		shell.leaves()
 	}
@@ -49,6 +50,8 @@ func (b devBox) findsSessions() {
 	choice.shows("Which session? [1-2]")
 	choice.answers("1", "asking")
 	choice.leaves()
+	b.waitForSession("the alert after a look", func(s wire.Session) bool { return s.ID == agent.ID && s.Alert != "" && s.Clients == 0 })
+	b.shell("echo yes | fleet attach --detach box agent", "")
 	b.waitForSession("no alert", func(s wire.Session) bool { return s.ID == agent.ID && s.Alert == "" })
 	b.must("fleet", "kill", "box", "agent")
 	b.waitForEnd(agent.ID)
@@ -56,8 +59,9 @@ func (b devBox) findsSessions() {
 }
 
 func (b devBox) followsWindowThatTypes() {
-	b.must("fleet", "exec", "-t", "--detach", "--name", "size", "box", "--", "sh", "-c", `while read word; do echo $word is $(stty size | cut -d' ' -f2); done`)
+	b.must("fleet", "exec", "-t", "--detach", "--name", "size", "box", "--", "sh", "-c", `echo ready; while read word; do echo $word is $(stty size | cut -d' ' -f2); done`)
 	wide := b.typing("attach", "box", "size")
+	wide.shows("ready")
 	wide.answers("first", "first is 300")
 	narrow := b.typing("attach", "box", "size", "--detach-key", "ctrl-]")
 	narrow.shows("first is 300")
@@ -140,8 +144,9 @@ func (b devBox) renewsMeetingAndLogin() {
 	b.waitForEnd(server.ID)
 
 	b.expireLogin()
+	b.typing("sessions", "--all").ends("attached")
 	b.crashMeeting()
-	shell.shows("your login has ended; press Enter to log in again")
+	shell.shows("your login has expired; press Enter to log in again")
 	shell.answers("\nthree", "line 3 is three")
 	shell.leaves()
 
@@ -160,7 +165,8 @@ func (b devBox) renewsMeetingAndLogin() {
 
 func (b devBox) reportsReboot() {
 	const cause = "a shutdown or reboot of the machine has ended the session"
-	window := b.typing("exec", "-t", "--name", "tidy", "box", "--", "sh", "-c", `trap "exit 0" TERM HUP; echo ready; while :; do sleep 1000 & wait; done`)
+	b.must("fleet", "workspace", "create", "box", "chores")
+	window := b.typing("exec", "-t", "--name", "tidy", "-w", "chores", "box", "--", "sh", "-c", `trap "exit 0" TERM HUP; echo ready; while :; do sleep 1000 & wait; done`)
 	window.shows("ready")
 	if err := b.h.Reboot(b.t.Context()); err != nil {
 		b.t.Fatal(err)
@@ -177,5 +183,12 @@ func (b devBox) reportsReboot() {
 	list.ends("--full shows")
 	if screen := list.screen.String(); !regexp.MustCompile(`tidy +shutdown`).MatchString(screen) {
 		b.t.Error(screen)
+	}
+	next := b.typing("shell", "box", "--name", "tidy")
+	next.answers(`echo "in ${PWD##*/}"`, "in chores")
+	_, hint, _ := strings.Cut(next.screen.String(), "to read its output: fleet ")
+	hint, _, _ = strings.Cut(hint, "\r")
+	if text := b.must("fleet", strings.Fields(hint)...); !strings.HasPrefix(text, "ready\n") {
+		b.t.Errorf("fleet %s printed %q", hint, text)
 	}
 }

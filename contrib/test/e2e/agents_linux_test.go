@@ -1,0 +1,80 @@
+package e2e
+
+import (
+	"io"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// inlineAgent prints 62 lines between spinner frames that exceed the raw tail many times, and then waits.
+const inlineAgent = `clear; for step in $(seq 62); do
+	echo "step $step done"; yes "$(printf 'Thinking, and thinking some more\033[2K\033[1A')" | head -n 600; done
+printf '\r\033[JMay I push?'; exec cat`
+
+func (b devBox) showsTranscript() {
+	b.must("fleet", "exec", "-t", "--detach", "--name", "inline", "box", "--", "sh", "-c", inlineAgent)
+	b.waitForSession("the question", func(s wire.Session) bool { return s.Name == "inline" && s.Program == "cat" })
+	window := b.typing("attach", "box", "inline")
+	window.shows("May I push?")
+	screen := window.screen.String()
+	if strings.Count(screen, " done") != 62 || strings.Contains(screen, "Thinking") {
+		b.t.Errorf("the transcript is incomplete, or has erased text: %q", screen)
+	}
+	if strings.Contains(screen, "\x1b[2J") || strings.Contains(screen, "skipped") {
+		b.t.Errorf("the return clears the window, or claims a gap: %q", screen)
+	}
+	window.leaves()
+
+	wantText := func(end string) {
+		b.t.Helper()
+		if text := b.must("fleet", "attach", "--text", "box", "inline"); !strings.HasPrefix(text, "step 1 done\n") || !strings.HasSuffix(text, end) {
+			b.t.Errorf("got %q", text)
+		}
+	}
+	wantText("step 62 done\nMay I push?\n")
+	b.must("fleet", "kill", "box", "inline")
+	b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "inline" && s.Exit != nil })
+	wantText("May I push?\n")
+}
+
+func (b devBox) takesPipedKeys() {
+	b.env = append(b.env, "COLORTERM=truecolor")
+	b.must("fleet", "exec", "-t", "--detach", "--name", "keys", "box", "--", "sh")
+	b.shell(`echo 'echo $FLEET_SESSION_NAME $COLORTERM >first' | fleet attach --detach box keys
+mkfifo shown; echo 'echo $((6*7))' | fleet attach -i box keys >shown 2>/dev/null & client=$!
+sed -n '/42/q' shown; kill $client 2>/dev/null || true; wait $client || true
+echo 'cp first second' | fleet attach --detach box keys`, "")
+	b.awaitFile("second", "keys truecolor\n")
+	b.must("fleet", "kill", "box", "keys")
+	b.fails(127, "no-such-program", "exec", "--detach", "box", "--", "no-such-program")
+}
+
+// discardsBlindKeys types Enter while the connection is down and the program asks a question.
+func (b devBox) discardsBlindKeys() {
+	window := b.typing("exec", "-t", "box", "--", "sh", "-c", `echo begun; for n in 1 2; do
+	until [ -e ask$n ]; do sleep 0.1; done; echo "Push $n?"; echo asked >asked$n; read answer; echo "answer $n is [$answer]"; done`)
+	window.shows("begun")
+	ask := func(n string) {
+		b.sh(b.h, "dana", "touch ~/ask"+n)
+		b.awaitFile("asked"+n, "asked\n")
+	}
+
+	b.ssh.Stall() // the key is sent, and arrives late
+	io.WriteString(window.terminal, "\n")
+	window.shows("connection lost (no answer for 8s)")
+	ask("1")
+	b.ssh.Flow()
+	window.shows("discarded the keys")
+	window.shows("Push 1?")
+	window.answers("no", "answer 1 is [no]")
+
+	b.ssh.Refuse(true) // the key waits in the client
+	b.ssh.Reset()
+	window.shows("not reconnected yet")
+	io.WriteString(window.terminal, "\n")
+	ask("2")
+	b.ssh.Refuse(false)
+	window.shows("Push 2?")
+	window.answers("never", "answer 2 is [never]")
+}
