@@ -117,7 +117,11 @@ func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 // measure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
 func (a *Agent) measure() (wire.Capacity, error) {
 	a.settleReleases()
+	sessions := wire.SessionCountsOf(a.facts.Last())
 	a.facts.Read()
+	if wire.SessionCountsOf(a.facts.Last()) != sessions {
+		a.checkSoon()
+	}
 	c, err := capacity.System(a.Dirs.Data)
 	if err == nil && c.DiskBytes < release.LowDisk {
 		release.FilesIn(a.Dirs.Data).MakeRoom(0)

@@ -47,6 +47,7 @@ type terminal struct {
 	marks       []checkpoint // for transcripts: one for each markEvery bytes and each new size, back to maxScan
 	titleGroup  int          // the foreground process group when the title last changed
 	typedAt     time.Time
+	alertedAt   time.Time // when the current alert began
 	size        windowSize
 	shrunk      bool // see redraw
 }
@@ -65,6 +66,9 @@ func (t *terminal) scan(record []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	title := t.output.Title
+	if t.output.Alert == "" {
+		t.alertedAt = time.Now()
+	}
 	cut := 0
 	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointEvery {
 		cut = ansi.Boundary(record)
@@ -191,6 +195,9 @@ func (t *terminal) status() (status wire.SessionStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	status.Alert = t.output.Alert
+	if status.Alert != "" {
+		status.WaitingS = time.Since(t.alertedAt).Seconds()
+	}
 	if group == t.titleGroup { // the title of a shell's prompt does not describe the command that runs now
 		status.Title = t.output.Title
 	}

@@ -2,6 +2,7 @@ package shim
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -154,17 +155,29 @@ func (s *session) keepTranscript() {
 			}
 			continue
 		}
-		t := s.transcribe()
-		if !s.removed() {
-			t.save(s.cfg.Dir)
-		}
-		if t.end > tailSize {
-			debug.FreeOSMemory() // an idle session would otherwise keep the garbage for minutes
-		}
+		s.saveTranscript()
 		select {
 		case <-time.After(savePause):
 		case <-s.exited:
 		}
+	}
+}
+
+func (s *session) saveTranscript() {
+	defer surviveEmulator()
+	t := s.transcribe()
+	if !s.removed() {
+		t.save(s.cfg.Dir)
+	}
+	if t.end > tailSize {
+		debug.FreeOSMemory() // an idle session would otherwise keep the garbage for minutes
+	}
+}
+
+// surviveEmulator logs a panic to StderrFile. The emulator reads arbitrary output, and a bug in it must not end the session.
+func surviveEmulator() {
+	if cause := recover(); cause != nil {
+		fmt.Fprintf(os.Stderr, "cannot make the transcript: %v\n%s", cause, debug.Stack())
 	}
 }
 
@@ -175,7 +188,9 @@ func wantsTranscript(a frame.AttachRequest, from, end int64) bool {
 }
 
 // appendTranscript appends the transcript if the client has asked for one. It returns the offset at which the output continues.
-func (c *conn) appendTranscript(b []byte, from, end int64) ([]byte, int64) {
+func (c *conn) appendTranscript(b []byte, from, end int64) (frames []byte, next int64) {
+	frames, next = b, from // after a panic, the client gets the tail
+	defer surviveEmulator()
 	isReturn := c.s.terminal != nil && wantsTranscript(c.request, from, end)
 	if !isReturn && !c.request.Text {
 		return b, from

@@ -52,7 +52,7 @@ func (u *uplink) run(sent int64) error {
 		buf = buf[:0]
 		switch {
 		case len(chunk) > 0:
-			buf = u.keys.appendSeen(buf, true)
+			buf = u.keys.appendForKeys(buf, sent+int64(len(chunk)))
 			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
 			sent += int64(len(chunk))
 			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
@@ -67,7 +67,7 @@ func (u *uplink) run(sent int64) error {
 				continue
 			case <-heartbeat.C:
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
-				buf = u.keys.appendSeen(buf, false)
+				buf = u.keys.appendHeartbeat(buf)
 			case <-u.keys.due():
 				buf = u.keys.escalate(buf)
 			case offset := <-u.acks:
@@ -150,10 +150,14 @@ type sendBuffer struct {
 	base    int64 // offset of buf[0]
 	buf     []byte
 	eof     bool
-	held    bool // see follower.holdKeys
+	held    bool        // see follower.holdKeys
+	views   []inputView // for the unacknowledged keys that were sent
 	stopped bool
 	changed chan struct{} // closed and replaced after every change
 }
+
+// inputView says that the output below `shown` was on the screen when the input up to `end` was first sent.
+type inputView struct{ end, shown int64 }
 
 func newSendBuffer() *sendBuffer {
 	return &sendBuffer{writer: rand.Text()[:16], window: frame.Window, changed: make(chan struct{})}
@@ -226,6 +230,26 @@ func (b *sendBuffer) from(offset int64) (chunk []byte, eof bool, more <-chan str
 	return chunk, b.eof, b.changed
 }
 
+func (b *sendBuffer) noteShown(end, shown int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.views) == 0 || end > b.views[len(b.views)-1].end {
+		b.views = append(b.views, inputView{end, shown})
+	}
+}
+
+// shownAt returns how much output was shown when the input at an offset was first sent, or `now` if it never was.
+func (b *sendBuffer) shownAt(offset, now int64) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, view := range b.views {
+		if view.end > offset {
+			return view.shown
+		}
+	}
+	return now
+}
+
 func (b *sendBuffer) hold(held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -238,6 +262,7 @@ func (b *sendBuffer) discardFrom(offset int64) (discarded []byte) {
 	defer b.mu.Unlock()
 	kept := min(max(offset-b.base, 0), int64(len(b.buf)))
 	b.buf, discarded = b.buf[:kept:kept], b.buf[kept:]
+	b.views = nil
 	b.held = false
 	b.signal()
 	return discarded
@@ -260,6 +285,9 @@ func (b *sendBuffer) acknowledged(offset int64) {
 	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
 	b.buf = b.buf[min(n, int64(len(b.buf))):]
 	b.base = offset
+	for len(b.views) > 0 && b.views[0].end <= offset {
+		b.views = b.views[1:]
+	}
 	b.signal()
 }
 

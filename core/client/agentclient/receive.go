@@ -152,6 +152,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				return nil, err
 			}
 		}
+		up.keys.noteIdle()
 		up.reads.Add(1)
 		t, p, err := s.Next()
 		up.reads.Add(1)

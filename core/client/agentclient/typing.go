@@ -13,7 +13,7 @@ import (
 // The invariant: a key reaches a program only if the user has seen what the program printed before it, apart from the
 // output that is under way on a working connection. Two rules ensure that:
 //
-//   - A new connection discards the undelivered keys if there is output that the client lacks (see holdKeys).
+//   - A new connection discards the undelivered keys if there is output that was not shown when they were typed (see holdKeys).
 //   - Keys follow a Seen frame. If they arrive late, and there is unseen output, the session host closes the connection.
 
 // Keyboard says that Attachment.Stdin is a user's keyboard.
@@ -30,7 +30,7 @@ func (f *follower) holdKeys(attached frame.AttachedAnswer, isFirst bool) {
 		return
 	}
 	joins := isFirst && f.joins
-	f.holding = (joins && attached.End > 0) || (f.reconnected && attached.End > f.at)
+	f.holding = (joins && attached.End > 0) || (f.reconnected && attached.End > f.input.shownAt(attached.Stdin, f.at))
 	f.input.hold(f.holding)
 	f.delivered = attached.Stdin
 	if joins && f.holding && f.Keyboard.Drain() {
@@ -45,7 +45,7 @@ func (f *follower) releaseKeys(shown int64) {
 		return
 	}
 	f.holding = false
-	if ansi.IsTyped(f.input.discardFrom(f.delivered)) {
+	if ansi.ContainsTyped(f.input.discardFrom(f.delivered)) {
 		f.Keyboard.Discarded()
 	}
 }
@@ -83,6 +83,7 @@ type keyWatch struct {
 
 	mu               sync.Mutex
 	state            keyState
+	busy             bool // a frame is being written to the terminal, which can block
 	heardAt, typedAt time.Time
 }
 
@@ -108,6 +109,17 @@ func (w *keyWatch) noteFrame() {
 		w.f.connected(true)
 	}
 	w.state = answered
+	w.busy = true
+}
+
+// noteIdle records that the client waits for the next frame.
+func (w *keyWatch) noteIdle() {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.busy = false
 	w.heardAt = time.Now()
 }
 
@@ -117,22 +129,36 @@ func (w *keyWatch) noteShown(offset int64) {
 	}
 }
 
-// appendSeen appends the Seen frame for a key, or for a heartbeat.
-func (w *keyWatch) appendSeen(buf []byte, forKey bool) []byte {
+// appendForKeys appends the Seen frame for the input that ends at an offset.
+func (w *keyWatch) appendForKeys(buf []byte, inputEnd int64) []byte {
 	if w == nil {
 		return buf
 	}
-	view := frame.View{Offset: w.shown.Load(), Clock: time.Since(w.began)}
-	if forKey {
-		view.Quiet = w.noteKey()
-	}
+	view := w.view()
+	view.Quiet = w.noteKey()
+	w.f.input.noteShown(inputEnd, view.Offset)
 	return frame.AppendSeen(buf, view)
+}
+
+// appendHeartbeat keeps the session host's reference for delays recent, because clocks drift.
+func (w *keyWatch) appendHeartbeat(buf []byte) []byte {
+	if w == nil {
+		return buf
+	}
+	return frame.AppendSeen(buf, w.view())
+}
+
+func (w *keyWatch) view() frame.View {
+	return frame.View{Offset: w.shown.Load(), Clock: time.Since(w.began)}
 }
 
 // noteKey starts the wait for an answer. It reports whether the key follows a long silence in both directions.
 func (w *keyWatch) noteKey() (isQuiet bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.busy {
+		return false
+	}
 	isQuiet = w.state == lost || min(time.Since(w.heardAt), time.Since(w.typedAt)) >= quietAfter
 	w.typedAt = time.Now()
 	if w.state == answered {
@@ -162,7 +188,7 @@ func (w *keyWatch) escalate(buf []byte) []byte {
 	case probed:
 		w.state = lost
 		w.f.connected(false)
-		w.f.notice(fmt.Sprintf("connection lost (no answer for %s), reconnecting", lostAfter))
+		w.f.notice(fmt.Sprintf("connection lost (no answer for %s), waiting", lostAfter))
 	}
 	return buf
 }

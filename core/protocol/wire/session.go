@@ -133,7 +133,9 @@ type SessionStatus struct {
 	IdleS   float64 `json:"idle_s,omitempty"`  // the time since the last output, or since the start
 	Program string  `json:"program,omitempty"` // the name of the foreground process
 	Title   string  `json:"title,omitempty"`   // the window title that this process has set
-	Alert   string  `json:"alert,omitempty"`   // "bell" or the text of a notification, until a person has seen it
+	Alert   string  `json:"alert,omitempty"`   // "bell" or the text of a notification, until someone types
+	// WaitingS is the time since Alert was set. Older session hosts omit it.
+	WaitingS float64 `json:"waiting_s,omitempty"`
 }
 
 // maxSessionName is in bytes.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -38,7 +39,9 @@ func (d *display) Write(p []byte) (int, error) {
 	if d.note != "" && time.Now().After(d.noteUntil) {
 		d.note = ""
 	}
-	d.drawNote()
+	if last, _ := utf8.DecodeLastRune(p); last != utf8.RuneError { // not within a character
+		d.drawNote()
+	}
 	return n, err
 }
 

@@ -56,7 +56,7 @@ func TestReportsAreNotTyped(t *testing.T) {
 		"a": true, "\x1b": true, "\x1b[A": true, "\x1b[97;5u": true, "\x1b[200~text": true,
 		"": false, "\x1b[O": false, "\x1b[3;1R": false, "\x1b[?1u": false, "\x1b]11;rgb:0/0/0\a": false, "\x1b[97;1:3u": false,
 	} {
-		if IsTyped([]byte(input)) != want {
+		if IsTyped([]byte(input)) != want || ContainsTyped([]byte("\x1b[I"+input)) != want {
 			t.Errorf("%q: want %t", input, want)
 		}
 	}

@@ -102,3 +102,15 @@ func IsTyped(input []byte) bool {
 	final := slices.IndexFunc(input[2:], func(b byte) bool { return b >= '@' })
 	return final >= 0 && KeyOf(input[:2+final+1]) != NoKey
 }
+
+// ContainsTyped is like IsTyped, but also looks behind reports, such as that of a window that gains the focus.
+func ContainsTyped(input []byte) bool {
+	var parser Tracker
+	for i, b := range input {
+		if !parser.InSequence() && IsTyped(input[i:]) {
+			return true
+		}
+		parser.scanByte(b)
+	}
+	return false
+}
