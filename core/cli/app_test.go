@@ -34,7 +34,7 @@ func help(t *testing.T, words ...string) string {
 
 func TestHelpListsEverydayCommandsInGroups(t *testing.T) {
 	short, all := help(t), help(t, "all")
-	for _, want := range []string{"Work on them now:\n  exec ", "\n  cp ", "\n  show "} {
+	for _, want := range []string{"Work on them interactively:\n  exec ", "\n  cp ", "\n  show "} {
 		if !strings.Contains(short, want) {
 			t.Errorf("fleet help lacks %q:\n%s", want, short)
 		}

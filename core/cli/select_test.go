@@ -65,7 +65,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 		{"stop db-90", 0, ""},
 		{"stop web-10", 0, ""},
 		{"stop web", fault.Usage, "matches 3 machines"},
-		{"stop db", 0, "db stands for db-90"}, // no machine has exactly this name, so fleet accepts a unique prefix
+		{"stop db", 0, "db matches db-90"}, // no machine has exactly this name, so fleet accepts a unique prefix
 	} {
 		a.Opened = nil
 		_, errOut, exit := a.Run(strings.Fields(x.line)...)

@@ -19,8 +19,8 @@ var topics = []command.Topic{
   0  success
   1  failure
   2  usage error: the command line or the configuration is wrong
-  3  some of many failed
-  4  a person must log in or approve
+  3  failed for some machines or files
+  4  a user must log in or approve
   5  not found, at the plane or on the machine
   6  host key unknown or changed
   7  unreachable
@@ -28,13 +28,14 @@ var topics = []command.Topic{
   9  refused or blocked
 130  interrupted
 
-fleet exec, shell, attach, order wait and order submit --wait return the exit code of the
-remote command, or 128 plus the number of the signal that ended it. Like ssh, they return 255
-for their own failures. A usage error is 2 there too.
+fleet exec, shell, attach, order wait and order submit --wait return the remote command's exit
+code, or 128 plus the signal number if a signal killed it. Like ssh, they return 255 for their
+own failures. Usage errors still return 2.
 
 fleet run, and order wait for a batch, return 3 if some machines failed, and 8 if none failed
-and some still wait. With one machine that has run the command, fleet run returns the exit code
-of the command, but 3 instead of 8 if a selector chose the machine. See also fleet help strict.
+but some are still waiting. If there is only one machine and it ran the command, fleet run
+returns the command's exit code, except that 8 becomes 3 if a selector chose the machine. See
+also fleet help strict.
 
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
 contains the exit code, and a code that fleet help code explains.`},
@@ -57,14 +58,15 @@ Set FLEET_STRICT=1 in every script, or pass --strict. Programs named fleet-NAME 
 	helpcodes.CodeTopic(),
 	helpcodes.SchemaTopic(),
 	{Name: "selectors", Summary: "how to name one machine, or select many", Index: selectorFlags, Text: `
-MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines
-match, the command fails and lists them. delete, uninstall and host unlink cannot be undone
-and accept no prefix. A prefix never ends inside a number, so db1 does not stand for db10.
-The name of a deleted or renamed machine is never a prefix, and strict mode accepts none.
+MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines match,
+the command fails and lists them. delete, uninstall and host unlink cannot be undone, so they do
+not accept prefixes. A prefix never ends in the middle of a number, so db1 does not match db10.
+The name of a deleted or renamed machine is never treated as a prefix, and strict mode does not
+accept prefixes at all.
 
-Commands that connect to a machine search the links on this computer first, then ask the
-plane. An exact match always wins over a prefix. A prefix therefore needs the plane; the
-full name or ID of a linked machine does not.
+Commands that connect to a machine search this workstation's links first, then ask the plane. An
+exact match always wins over a prefix. Resolving a prefix therefore requires the plane; the full
+name or ID of a linked machine does not.
 
 If the usage says MACHINE…|SELECTOR, you can name several machines. Quote ranges and patterns:
 
@@ -73,39 +75,39 @@ If the usage says MACHINE…|SELECTOR, you can name several machines. Quote rang
   'web-*'         a pattern, with * and ?; it needs the plane
   -               the names on standard input, for example from fleet ls -o name
 
-Flags can select machines instead. -l k=v,k2!=v2 and -l 'k in (a,b)' select by labels;
--l k selects the machines that have the label k, and -l '!k' the others.
-k!=v and 'k notin (a,b)' also select machines without the label. The flags at the end of this
-page select by other things. Nobody verifies the facts that machines report.
-A machine must match all given flags. --all selects every machine. The plane is asked once,
-at the start.
+You can also select machines with flags. -l k=v,k2!=v2 and -l 'k in (a,b)' select by label; -l k
+selects machines that have the label k, and -l '!k' those that do not. k!=v and 'k notin (a,b)'
+also match machines without the label. The flags at the end of this page select by other
+properties. Facts that machines report are not verified. A machine must match all the flags you
+pass. --all selects every machine. fleet queries the plane once, at the start.
 
-  --reachable     leave out the machines that have no link
+  --reachable     skip machines that have no link
   --yes           confirm the selection, for commands that cannot be undone
-  --dry-run       list the machines and connect to none
-  --parallel N    work on N machines at once (default 16), or on a
+  --dry-run       list the machines without connecting
+  --parallel N    work on N machines at a time (default 16), or on a
                   percentage of them, such as 20%
-  --max-failed N  start no more after N failures; work that has begun is
-                  finished, and the other machines count as not begun
+  --max-failed N  start no more after N failures; work in progress
+                  finishes, and the other machines count as not begun
 
-For run and order submit, the plane applies --parallel and --max-failed, and --parallel has no
+For run and order submit, the plane enforces --parallel and --max-failed, and --parallel has no
 default: see fleet help rollouts. For run, a selector that matches no machine is an error.
 
-Each machine has one result. Failures with the same cause share a message, and the summary has
-the command that repeats the work for the machines that failed or were not begun. The exit code is 3 if some machines failed, and 0 if none was
-selected. With --jsonl, each result is one line as soon as it exists:
+fleet reports one result per machine. Failures with the same cause share a message, and the
+summary includes the command to retry the machines that failed or were not started. The exit
+code is 3 if some machines failed, and 0 if none was selected. With --jsonl, each result is
+printed on one line as soon as it is available:
 {"machine","name","ok","exit","error","document"}. "document" is what --json prints for one
-machine. The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun"
-if that is not 0. --json prints one fleet.results/v1 document, sorted by name.
+machine. The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun" if
+that is not 0. --json prints one fleet.results/v1 document, sorted by name.
 
-exec, run and logs print each line of output after the name of its machine. With --group, exec,
-run and order output print each different output once. With --jsonl, it is
-{"machine","name","stream","data"}. "data" is a line, or a part of a long line. Output that
-is not UTF-8 is in "data_b64" instead. In the results of exec, "exit" is the exit code of
-the remote command, or 255 with an "error" if fleet itself failed.
+exec, run and logs prefix each line of output with the machine's name. With --group, exec, run
+and order output print each distinct output once. With --jsonl, output lines have the form
+{"machine","name","stream","data"}. "data" is a line, or a part of a long line. Output that is
+not UTF-8 is in "data_b64" instead. In the results of exec, "exit" is the exit code of the
+remote command, or 255 with an "error" if fleet itself failed.
 
-An interrupt is passed to the commands that exec runs. Orders stay at the plane. All other
-commands stop.`},
+When you interrupt fleet, exec forwards the interrupt to the remote commands, and orders stay
+queued at the plane. All other commands stop.`},
 	order.FilesTopic,
 	order.RolloutsTopic,
 	install.HostsTopic,
@@ -118,8 +120,8 @@ func selectorFlags() [][2]string { return fanout.SelectFlags()[1:].Index() }
 func environmentTopic(app *command.App) command.Topic {
 	variables := func() [][2]string { return app.Variables(otherVariables) }
 	return command.Topic{Name: "environment", Summary: "configuration, variables and files", Index: variables, Text: `
-A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml, and that
-file overrides /etc/fleet/config.toml. These files have the keys ` + strings.Join(localstate.SettingKeys(), ", ") + `.
+A flag overrides its variable, which overrides $XDG_CONFIG_HOME/fleet/config.toml, which
+overrides /etc/fleet/config.toml. These files accept the keys ` + strings.Join(localstate.SettingKeys(), ", ") + `.
 An unknown key is an error. fleet config shows each value and where it comes from.
 
 Login sessions, host key pins and links are in $XDG_STATE_HOME/fleet. Sockets are in
@@ -130,14 +132,14 @@ your SSH configuration and can be deleted.`}
 // otherVariables has the variables that are more than the value of a flag.
 var otherVariables = [][2]string{
 	{"FLEET_ARTIFACT_DIR", "the first directory to search for artifacts"},
-	{factory.InviteVariable, "the invitation of a job, as a path or as its content"},
+	{factory.InviteVariable, "a job's invitation, as a path or as the file's contents"},
 	{"FLEET_PLUGIN_DIR", "the first directory to search for plugins"},
-	{"FLEET_SIGN_KEY", "the private key of a job, as a path or as its content; or the path of the key that signs artifacts"},
+	{"FLEET_SIGN_KEY", "a job's private key, as a path or as the file's contents; or the path of the key that signs artifacts"},
 	{"HTTPS_PROXY, NO_PROXY", "the proxy for the plane and the depot"},
-	{"NO_COLOR, TERM=dumb", "print no colors"},
+	{"NO_COLOR, TERM=dumb", "disable colors"},
 	{"AWS_*", "the credentials for a depot in a bucket: see fleet help depot use"},
-	{"SSL_CERT_FILE, SSL_CERT_DIR", "the public roots of trust"},
+	{"SSL_CERT_FILE, SSL_CERT_DIR", "the trusted public root certificates"},
 	{"TMPDIR, TZ", "the directory for temporary files, and the time zone"},
-	{"XDG_DATA_HOME", "has your plugins and artifacts, below fleet"},
+	{"XDG_DATA_HOME", "contains your plugins and artifacts, in the fleet subdirectory"},
 	{"SSH_AUTH_SOCK", "the socket of your ssh-agent"},
 }

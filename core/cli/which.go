@@ -8,32 +8,32 @@ import (
 )
 
 // whichTopic is the short form of docs/guides/which.md.
-var whichTopic = command.Topic{Name: "which", Summary: "which command to use for a job", Basic: true, Text: `
+var whichTopic = command.Topic{Name: "which", Summary: "which command to use for a task", Basic: true, Text: `
 To run a command:
-  fleet exec          now, on machines that are awake, as with ssh
-  fleet run           also on machines that are away, or as a rollout
+  fleet exec          now, on machines that are online, like ssh
+  fleet run           on online or offline machines, or as a rollout
 
-To find out what has happened:
-  fleet sessions      what runs on a machine; with --since, who did what there
-  fleet order ls      whether the orders of fleet run wait, worked or failed
+To find out what happened:
+  fleet sessions      what is running on a machine; with --since, who did what
+  fleet order ls      whether fleet run orders are waiting, succeeded or failed
   fleet events        when a machine was absent, unhealthy or updated
-  fleet audit         who changed machines, people or tokens at the plane
+  fleet audit         who changed machines, users or tokens at the plane
 
 To give a job access:
   fleet team add      a limited key, to run commands, fetch files or deploy
-  fleet token add     a token, to read states, request logs or rotate
+  fleet token add     a token, to read state, request logs or rotate
 
-To remove a person:
-  fleet team rm       ends the access to machines, the plane and the depot
+To remove a user:
+  fleet team rm       revokes access to machines, the plane and the depot
   fleet person rm     deletes only the account at the plane; use it afterwards
 
 To move files:
-  fleet cp            now, to or from machines that are awake, as with scp
-  fleet run --fetch   also from machines that are away; --file sends files
+  fleet cp            now, to or from machines that are online, like scp
+  fleet run --fetch   from online or offline machines; --file sends files
 
 To reach a machine without SSH from a script:
   --via-depot         connects now: for exec, shell, cp and forward
-  --or-order          leaves an order: for update, restart and uninstall
+  --or-order          queues an order: for update, restart and uninstall
 
 To remove a machine:
   fleet uninstall     removes the agent, and the record at the plane
@@ -41,17 +41,17 @@ To remove a machine:
 
 // neighbors has one line for each command that is easy to mistake for another.
 var neighbors = map[string]string{
-	"exec":      "For machines that may be away, and for rollouts, use fleet run.",
-	"run":       "To work on a machine that is awake, use fleet exec or fleet cp.",
+	"exec":      "For machines that may be offline, and for rollouts, use fleet run.",
+	"run":       "To work on a machine that is online, use fleet exec or fleet cp.",
 	"sessions":  "For the results of fleet run, use fleet order ls.",
-	"order ls":  "For shells, copies and the commands of fleet exec, use fleet sessions --since.",
-	"events":    "To see who has changed something at the plane, use fleet audit.",
+	"order ls":  "For shells, copies and fleet exec commands, use fleet sessions --since.",
+	"events":    "To see who changed something at the plane, use fleet audit.",
 	"audit":     "For commands on machines, use fleet sessions; for outages, fleet events.",
 	"token add": "A job that runs commands needs a limited key instead: see fleet team add.",
 	"team add":  "A job that only reads or rotates needs a token instead: see fleet token add.",
 	"team rm":   "To delete the account at the plane afterwards, use fleet person rm.",
-	"person rm": "To take a person's keys off the machines, first use fleet team rm.",
-	"cp":        "For machines that may be away, use fleet run with --file or --fetch.",
+	"person rm": "To remove a user's keys from the machines, first use fleet team rm.",
+	"cp":        "For machines that may be offline, use fleet run with --file or --fetch.",
 	"shell":     "Without SSH, use --via-depot. Commands such as fleet update have --or-order.",
 	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --via-depot.",
 }

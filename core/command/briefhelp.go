@@ -24,9 +24,9 @@ func (a *App) describeBriefly(w io.Writer, inv *invocation) {
 	for {
 		page := a.heading(inv) + exampleSection(examples) + briefCommands(inv.leaf) + briefFlagSection(flags)
 		if len(flags) < len(all) {
-			page += fmt.Sprintf("\n%s has the details, and all %d flags.\n", a.helpOf(inv.path), len(all))
+			page += fmt.Sprintf("\n%s shows the details and all %d flags.\n", a.helpOf(inv.path), len(all))
 		} else {
-			page += fmt.Sprintf("\n%s has the details.\n", a.helpOf(inv.path))
+			page += fmt.Sprintf("\n%s shows the details.\n", a.helpOf(inv.path))
 		}
 		switch tooLong := strings.Count(page, "\n") > Screen; {
 		case tooLong && len(examples) > 1:

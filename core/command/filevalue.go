@@ -33,8 +33,8 @@ func looksLikeContent(value string) bool {
 
 // ContentError returns the error for a flag or variable whose value IsContent.
 func ContentError(name string) *fault.Error {
-	return fault.Usagef("%s needs the path of a file, but seems to have its content; the value is not shown, because it may be secret", name).
-		WithHint("write the value to a file with mode 0600, and give the path of that file")
+	return fault.Usagef("%s must be a file path, not the file's contents; the value is not shown, because it may be secret", name).
+		WithHint("write the value to a file with mode 0600, and pass that file's path")
 }
 
 // hasContent reports whether the flag names a file, and the value is content.
@@ -66,5 +66,5 @@ func (inv *invocation) checkArgument(word string) error {
 }
 
 func errSecretArgument() error {
-	return fault.Usagef("an argument seems to be a secret, so it is not shown").WithHint("commands read secrets only from files")
+	return fault.Usagef("an argument looks like a secret, so it is not shown").WithHint("commands read secrets only from files")
 }

@@ -182,12 +182,12 @@ func JSONFlags(lines bool) Flags {
 
 // JSONErrorsFlag returns the flag --json for a command whose output is data in a form of its own, such as a file.
 func JSONErrorsFlag() Flag {
-	return Bool(new(bool), jsonFlag, "print notes and errors as JSON; the output stays")
+	return Bool(new(bool), jsonFlag, "print notes and errors as JSON; regular output is unchanged")
 }
 
 // NoInputFlag returns the flag --no-input, which makes Call.Interactive return false.
 func NoInputFlag() Flag {
-	return Bool(new(bool), noInputFlag, "never prompt; instead, fail and name the flag that is needed")
+	return Bool(new(bool), noInputFlag, "never prompt; instead, fail and name the required flag")
 }
 
 // The flags that this package reads itself.

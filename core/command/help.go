@@ -198,11 +198,11 @@ func (a *App) listBasic(w io.Writer, inv *invocation) {
 	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
 	for _, t := range a.Topics {
 		if t.Basic {
-			fmt.Fprintf(w, "\n%s help %s says %s.\n", a.Name, t.Name, t.Summary)
+			fmt.Fprintf(w, "\n%s help %s explains %s.\n", a.Name, t.Name, t.Summary)
 		}
 	}
 	listCommands(w, slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return !c.Basic || a.replaced(c) }))
-	fmt.Fprintf(w, "\n%s COMMAND -h shows examples and the usual flags.", a.Name)
+	fmt.Fprintf(w, "\n%s COMMAND -h shows examples and common flags.", a.Name)
 	fmt.Fprintf(w, "\n%s lists all commands, topics and global flags.\n", a.fullHelp())
 }
 

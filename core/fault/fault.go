@@ -119,7 +119,7 @@ var ErrSignal = fmt.Errorf("%w by a signal", context.Canceled)
 // ErrReadInterrupted means that a signal ended the wait for a file (see textfile.Open). The reader can notice the
 // signal before the command's context is canceled, so this error may be the only sign of it. A caller that skips
 // unreadable files must therefore return this error, and one that adds text must wrap it.
-var ErrReadInterrupted = fmt.Errorf("%w while a file was read", context.Canceled)
+var ErrReadInterrupted = fmt.Errorf("%w while reading a file", context.Canceled)
 
 // Of returns the Error in err's chain. If there is none, it returns an Error with
 // CodeCanceled for a canceled context, and with CodeFailure for everything else. The

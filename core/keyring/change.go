@@ -18,7 +18,7 @@ import (
 // nonce comes from the plane. With "touch", a security key signs.
 func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.Change, touch bool) (string, error) {
 	if strings.ContainsFunc(change.Method+change.Path+nonce, unprintable) {
-		return "", fault.Usagef("cannot sign: the request or the plane's nonce has an unprintable character")
+		return "", fault.Usagef("cannot sign: the request or the plane's nonce contains an unprintable character")
 	}
 	key, done, err := changeKey(c, p, touch)
 	if err != nil {
@@ -27,7 +27,7 @@ func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.
 	defer done()
 	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, p.URL(), change)), key, sshsig.HashSHA512, wire.NamespaceChange)
 	if err != nil {
-		return "", fmt.Errorf("the key %s did not sign: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
+		return "", fmt.Errorf("signing with the key %s failed: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
 	}
 	return wire.ChangeSignature{Nonce: nonce, Signature: sig.Marshal()}.String(), nil
 }

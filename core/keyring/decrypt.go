@@ -46,14 +46,14 @@ func Decrypter(c *command.Call, public ssh.PublicKey, named ...string) (age.Iden
 			return agessh.ParseIdentity(text)
 		}
 	}
-	return nil, fault.New(fault.Usage, "no_key", "cannot find the private key file of %s, and an ssh-agent cannot decrypt", fingerprint).
-		WithHint("name the file with --key; if a password manager has the key, export it first")
+	return nil, fault.New(fault.Usage, "no_key", "cannot find the private key file for %s, which is needed because an ssh-agent cannot decrypt", fingerprint).
+		WithHint("specify the file with --key; if the key is in a password manager, export it first")
 }
 
 func askPassphrase(c *command.Call, path string) ([]byte, error) {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
-		return nil, fmt.Errorf("%s has a passphrase, so run this command at a terminal", path)
+		return nil, fmt.Errorf("%s has a passphrase, so run this command in a terminal", path)
 	}
 	defer tty.Close()
 	release, err := promptlock.Take(c.Context(), tty)
@@ -67,6 +67,6 @@ func askPassphrase(c *command.Call, path string) ([]byte, error) {
 		return nil, err
 	}
 	defer term.Restore(int(tty.Fd()), state)
-	passphrase, err := term.NewTerminal(tty, "").ReadPassword("Passphrase of " + printable.Line(path) + ": ")
+	passphrase, err := term.NewTerminal(tty, "").ReadPassword("Passphrase for " + printable.Line(path) + ": ")
 	return []byte(passphrase), cmp.Or(c.Context().Err(), err)
 }

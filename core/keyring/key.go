@@ -68,7 +68,7 @@ func (k *Key) open() error {
 	if fp := k.Plane.Login().Key(); !k.Source.namesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
-			WithHint("name the key with --sign-key FILE")
+			WithHint("specify the key with --sign-key FILE")
 	}
 	k.Signer = signer
 	k.done = done
@@ -85,7 +85,7 @@ func (k *Key) Close() {
 }
 
 // Usage is the help text of a flag that names a key to sign with.
-const Usage = "private key `FILE`, or the public key or fingerprint of a key that ssh finds"
+const Usage = "private key `FILE`, or the public key or fingerprint of a key that ssh can find"
 
 // Flag returns --sign-key.
 func Flag(into *string) command.Flag {

@@ -52,11 +52,11 @@ func (k *keyring) notFound(flag string, fingerprints []string) error {
 		}
 	}
 	wanted := strings.Join(slices.Compact(slices.Sorted(slices.Values(fingerprints))), " or ")
-	f := fault.New(fault.Usage, "no_key", "fleet needs the key %s, which is neither in the ssh-agent nor a default file of ssh", wanted)
+	f := fault.New(fault.Usage, "no_key", "cannot find the key %s in the ssh-agent or in ssh's default key files", wanted)
 	if k.agentErr != nil {
-		return f.WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or name the key's file with %s", k.agentErr, flag)
+		return f.WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify the key file with %s", k.agentErr, flag)
 	}
-	return f.WithHint("load it with ssh-add, or name its file with %s", flag)
+	return f.WithHint("load it with ssh-add, or specify its file with %s", flag)
 }
 
 // choose returns the key of the last login to the plane, or else the only key. The keys of the ssh configuration are
@@ -123,7 +123,7 @@ func (k *keyring) noKey(flag string) error {
 		return f.WithHint("load your key into ssh-agent first: %s", hint)
 	}
 	if k.agentErr != nil { // the agent may have a key, so ErrNoKey is not the cause
-		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or name a key file with %s", k.agentErr, flag)
+		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify a key file with %s", k.agentErr, flag)
 	}
-	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or name a key file with %s", flag)
+	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or specify a key file with %s", flag)
 }

@@ -70,7 +70,7 @@ func (s *Source) Origin() string {
 	case s.read != nil:
 		return "the content of " + s.setting
 	}
-	return "the ssh-agent or a default file of ssh"
+	return "the ssh-agent or one of ssh's default key files"
 }
 
 // Open returns the named key. Without a name, that is the key of the last login to "known", which can be nil, or else the
@@ -129,8 +129,8 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 		return key, nil
 	}
 	if s.path == "" { // the parser's error can quote the content
-		return nil, fault.Usagef("%s does not contain a whole private key without a passphrase", s.setting).
-			WithHint("keep the line breaks of the key's file, or encode the file with base64")
+		return nil, fault.Usagef("%s does not contain a complete, unencrypted private key", s.setting).
+			WithHint("preserve the key file's line breaks, or encode the file with base64")
 	}
 	load := "load this key into ssh-agent first: " + fleetssh.AddCommand(runtime.GOOS, s.path)
 	switch public := publicKeyIn(text); {

@@ -31,7 +31,7 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 	defer done()
 	what := "the plane is at " + st.Value()
 	if st.RootsPEM == wire.SystemRoots {
-		what = "the plane has a public certificate, which the roots of each machine's system verify"
+		what = "the plane has a public certificate, verified by each machine's system roots"
 	} else if st.Kind == wire.MaterialTrust {
 		pin, err := pinOf(st.RootsPEM)
 		if err != nil {

@@ -95,7 +95,7 @@ func Touch(ctx context.Context, c *command.Call, p *localstate.Plane, client *pl
 	c.Notef("touch your security key %s", ssh.FingerprintSHA256(pub))
 	sig, err := artifact.Sign(wire.AdmitMessage(ch.Nonce, client.URL(), subject), key, wire.NamespaceAdmit)
 	if err != nil {
-		return nil, fmt.Errorf("the security key did not sign: %w", err)
+		return nil, fmt.Errorf("signing with the security key failed: %w", err)
 	}
 	return &wire.Touch{Nonce: ch.Nonce, PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub))), Signature: string(sig)}, nil
 }

@@ -88,7 +88,7 @@ type Route func() *sshconfig.Chain
 
 // errGone means that fleet-host ended before it accepted the request. fleet-host has done nothing,
 // so the request can be sent to another fleet-host.
-var errGone = errors.New("fleet-host ended")
+var errGone = errors.New("fleet-host exited")
 
 // Do sends a Hello and returns the final Answer. For OpStream, it also returns the
 // connection. An Answer.Error is returned as a fault.Error. If a shared fleet-host has ended or is
@@ -140,7 +140,7 @@ func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route
 	case parent.Err() != nil:
 		return nil, parent.Err()
 	}
-	return nil, fault.New(fault.Unreachable, "mux", "the background process for shared connections (fleet-host) does not answer").
+	return nil, fault.New(fault.Unreachable, "mux", "the background process for shared connections (fleet-host) is not responding").
 		WithHint("use --no-mux to run the command without shared connections")
 }
 
@@ -174,9 +174,9 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 		case err != nil && first:
 			return nil, errGone
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			return nil, fault.New(fault.Unreachable, "mux", "fleet-host ended before it answered")
+			return nil, fault.New(fault.Unreachable, "mux", "fleet-host exited before responding")
 		case err != nil:
-			return nil, fault.New(fault.Unreachable, "mux", "cannot read the answer from fleet-host: %w", err)
+			return nil, fault.New(fault.Unreachable, "mux", "cannot read the response from fleet-host: %w", err)
 		case a.Superseded:
 			return nil, errGone
 		case a.Note != "":
@@ -192,7 +192,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 				return nil, fault.New(fault.Failure, "mux", "fleet-host asked for an SSH configuration that this command has not resolved")
 			}
 			if err := WriteMessage(conn, route()); err != nil {
-				return nil, fault.New(fault.Unreachable, "mux", "fleet-host ended before it answered")
+				return nil, fault.New(fault.Unreachable, "mux", "fleet-host exited before responding")
 			}
 		case a.Error != nil:
 			e := a.Error

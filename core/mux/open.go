@@ -194,7 +194,7 @@ func ready(ctx context.Context, out io.Reader) (*Ready, error) {
 		var r Ready
 		switch {
 		case l.err != nil || json.Unmarshal(l.b, &r) != nil:
-			return nil, errors.New("cannot start fleet-host: it ended before it was ready")
+			return nil, errors.New("cannot start fleet-host: it exited before it was ready")
 		case r.Socket == "":
 			return nil, fmt.Errorf("cannot start fleet-host: %s", r.Error)
 		}

@@ -108,7 +108,7 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/etc/passwd")
 	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/srv/data/1.csv", "--", "id")
 	pull.fails(1, "agent's directory", "run", "moor", "--id", "out", "--fetch", "/srv/data/out", "--fetch", "/home/dana/.local/share/fleet-agent")
-	pull.fails(3, "packed no file", "order", "output", "out", "--to", w.dir+"/out")
+	pull.fails(3, "could not pack any files", "order", "output", "out", "--to", w.dir+"/out")
 }
 
 // collects runs the guide's script once for each of the days.

@@ -82,7 +82,7 @@ func TestFilesCrossBrokenLink(t *testing.T) { // R39
 		return err
 	})
 	w.must("fleet", "order", "cancel", "--running", "long")
-	w.fails(3, "packed no file", "order", "output", "long", "--to", w.dir+"/long")
+	w.fails(3, "could not pack any files", "order", "output", "long", "--to", w.dir+"/long")
 }
 
 // The plane and the depot are released ones throughout.

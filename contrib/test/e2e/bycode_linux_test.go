@@ -122,7 +122,7 @@ func TestInstallWithoutLoginOffersCode(t *testing.T) { // R5, R7, R8
 		t.Errorf("want the command that approves the code, got %s", a.screen.String())
 	}
 	r := w.run("fleet", "approve", code, "--name", "box", "--label", "env=prod", "--yes")
-	if r.exit != 0 || !strings.Contains(r.err, "account   dana") || !strings.Contains(r.err, "none of it is verified") {
+	if r.exit != 0 || !strings.Contains(r.err, "account   dana") || !strings.Contains(r.err, "none of which is verified") {
 		t.Fatalf("want the account and a warning that the facts are not verified, got %s", r)
 	}
 	if exit := <-a.exit; exit != 0 {

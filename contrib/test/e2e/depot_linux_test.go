@@ -142,7 +142,7 @@ func (w *world) carriesFiles() {
 	w.fails(2, "--to needs a directory", "order", "output", "carry", "--to", "")
 	w.must("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")
 	w.saveScript("fetched/kiosk/result/copy", "edited")
-	w.fails(3, "exists already", "order", "output", "carry", "--to", w.dir+"/fetched")
+	w.fails(3, "did not overwrite existing files", "order", "output", "carry", "--to", w.dir+"/fetched")
 
 	w.fails(2, "--to needs --fetch", "run", "kiosk", "--to", w.dir+"/direct", "--", "true")
 	w.fails(2, "--to cannot be used", append(args, "--to", w.dir+"/direct", "--detach")...)
@@ -160,8 +160,8 @@ func (w *world) carriesFiles() {
 	w.shows("missing\nwarning: fetch_failed", "order", "ls", "--unresolved")
 	w.shows("nothing to retry", "order", "retry", "missing")
 	w.shows(`"orders": 1`, "order", "dismiss", "missing", "--json")
-	w.fails(3, "packed no file", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--to", w.dir+"/missing", "--", "echo")
-	w.fails(3, "packed no file", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
+	w.fails(3, "could not pack any files", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--to", w.dir+"/missing", "--", "echo")
+	w.fails(3, "could not pack any files", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
 	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "5s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 600")
 	w.must("fleet", "order", "output", "cut", "--to", w.dir+"/cut")
 	w.wantFile("cut/kiosk/log", "so far\n")
@@ -217,7 +217,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	w.fails(9, "need a depot", "run", "kiosk", "--fetch", "x", "--", "true")
 	use, stop := w.startDepot()
 	w.fails(9, "does not match the pin", "depot", "use", use[2], "--pin", w.pin)
-	w.fails(5, "no depot is chosen", "depot", "show")
+	w.fails(5, "no depot is configured", "depot", "show")
 	w.must("fleet", use...)
 
 	t.Run("output", func(t *testing.T) {
@@ -272,5 +272,5 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	t.Run("unit", func(t *testing.T) { w.as(t).startsDepotUnit(h) })
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/depot")
 	w.must("fleet", "depot", "forget")
-	w.fails(5, "no depot is chosen", "depot", "show")
+	w.fails(5, "no depot is configured", "depot", "show")
 }

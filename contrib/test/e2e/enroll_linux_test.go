@@ -106,7 +106,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	}
 	w.fails(5, "no machine with this code is waiting", "approve", doc.Code, "--yes")
 	w.fails(5, "no machine with this code is waiting", "deny", "ABCD-EFGH")
-	w.fails(2, "is not a code", "approve", "ABCD")
+	w.fails(2, "invalid CODE", "approve", "ABCD")
 
 	// If enroll is killed while it waits, the next run gets a new code and the old code is
 	// invalid.
@@ -118,7 +118,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	doc = w.enrollStatus(h, "dana", "waiting")
 	w.fails(5, "no machine with this code is waiting", "approve", first.Code, "--yes")
 	r := w.run("fleet", "approve", doc.Code, "--yes", "--name", "box", "--label", "env=prod")
-	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") || !strings.Contains(r.err, "none of it is verified") || !strings.Contains(r.err, "account   dana") {
+	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") || !strings.Contains(r.err, "none of which is verified") || !strings.Contains(r.err, "account   dana") {
 		t.Fatalf("want exit 0, the account and a warning that the facts are not verified, got %s", r)
 	}
 	if err := <-e.done; err != nil {

@@ -37,7 +37,7 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	prints(`^office ansible_host=m_\w+\nshop ansible_host=m_\w+\n\n\[kind_kiosk\]\nshop\n$`, "ls", "-o", "ansible")
 
 	r := w.run("fleet", "run", "--fact", "reboot_due=yes", "--", "touch", "chosen")
-	if r.exit != 0 || !strings.Contains(r.String(), "the machines chose themselves") {
+	if r.exit != 0 || !strings.Contains(r.String(), "this selection is based on facts") {
 		t.Error(r)
 	}
 	w.sh(shop, "dana", "test -e chosen")
@@ -49,7 +49,7 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	prints(`^FACT.KERNEL +MACHINES +PRESENT\n`+kernel+` +2 +1\n$`, "ls", "--count-by", "fact.kernel")
 	prints(`(?s)"values": \{\s*"fact.app": "2.1, beta"\s*\},\s*"machines": 1,\s*"present": 1`, "ls", "--count-by", "fact.app", "--json")
 
-	w.fails(2, `no column "kernel"`, "ls", "-o", "name,kernel")
+	w.fails(2, `unknown column "kernel"`, "ls", "-o", "name,kernel")
 	for fact, warns := range map[string]bool{"kernel!=1": false, "kernal!=1": true, "kernel=1": false} {
 		if r := w.run("fleet", "ls", "--fact", fact); strings.Contains(r.err, "warning") != warns {
 			t.Errorf("--fact %s: %s", fact, r.err)

@@ -41,7 +41,7 @@ mount -t overlay ram -o lowerdir=`+systemData+`,upperdir=/run/ram/u,workdir=/run
 	w.awaitDiskWarning("overlay")
 
 	generation := w.show("kiosk").Credential.Generation
-	w.fails(9, "its next boot would lock it out", "rotate", "kiosk")
+	w.fails(9, "it would be locked out after its next boot", "rotate", "kiosk")
 	if r := w.run("fleet", "signers", "add", "kiosk", "--key", w.saveScript("ira.pub", public)); r.exit == 0 || !strings.Contains(r.err, "would be lost at the next reboot") {
 		t.Errorf("adding a signer: %s", r)
 	}

@@ -22,7 +22,7 @@ func TestOrderNamesShellThatHoldsIt(t *testing.T) {
 		t.Fatalf("got %+v: %v", running, err)
 	}
 	id := running.Sessions[0].ID
-	w.shows("has not ended yet", "kill", "db", id, "--signal", "TERM")
+	w.shows("the session is still running", "kill", "db", id, "--signal", "TERM")
 	w.must("fleet", "kill", "db", id)
 	w.must("fleet", "order", "wait", "patch", "--timeout", longTimeout)
 }

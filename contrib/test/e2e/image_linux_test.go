@@ -218,7 +218,7 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	if got, want := w.show("kiosk-2").Labels, map[string]string{"role": "kiosk", "serial": "SN-2", "unconfirmed": "serial"}; !maps.Equal(got, want) {
 		t.Errorf("want the labels %v, got %v", want, got)
 	}
-	w.fails(8, "not waiting now: SN-4", "approve", "--from", devices, "--yes")
+	w.fails(8, "not currently waiting: SN-4", "approve", "--from", devices, "--yes")
 
 	w.must("fleet", "admit", "spare", "--label", "role=kiosk", "--out", w.dir+"/admissions")
 	w.fails(8, "3 ok, 0 failed, 1 waiting", "run", "-l", "role=kiosk", "--", "true")

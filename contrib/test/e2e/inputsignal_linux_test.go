@@ -77,7 +77,7 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 	for _, x := range []struct{ script, keys, want string }{
 		{`"$0" exec -t box -- sh -c 'printf "\033[?1049;1000hready"; exec sleep 20'`, "~.", "ready\x1b[?1049l\x1b[?1000l"},
 		{`echo A=1 >a; echo B=2 >b; "$0" exec --env-file a --env-file b box -- sh -c 'echo ready $A $B'`, "", "ready 1 2"},
-		{`printf 'true\r\n' | "$0" order submit box -i -- sh -s; echo ready`, "", "CR line ends"},
+		{`printf 'true\r\n' | "$0" order submit box -i -- sh -s; echo ready`, "", "CR line endings"},
 	} {
 		if shown := typeIntoScript(t, w, x.script, x.keys); !strings.Contains(shown, x.want) {
 			t.Errorf("%s: got %q, want %q", x.script, shown, x.want)

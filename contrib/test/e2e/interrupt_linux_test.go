@@ -70,7 +70,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 		proxy.Reset()
 		w.poll("a message about the lost connection", has(&err, "not reconnected yet"))
 		c.Process.Signal(syscall.SIGINT)
-		w.interrupted(how, c, err.String, "interrupted; the session goes on")
+		w.interrupted(how, c, err.String, "interrupted; the session is still running")
 
 		// The host accepts connections and does not answer.
 		open := proxy.Open()
@@ -122,7 +122,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	w.screen(&screen, "not reconnected yet")
 	io.WriteString(master, "\x03")
 	w.interrupted("a terminal", c, screen.String, "")
-	w.screen(&screen, "interrupted; the session goes on")
+	w.screen(&screen, "interrupted; the session is still running")
 	restored := func(when string) {
 		t.Helper()
 		after, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS)
@@ -167,7 +167,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	if err := c.Wait(); c.ProcessState.ExitCode() != 141 {
 		t.Errorf("a shell whose output nobody reads: %v: %s", err, screen.String())
 	}
-	w.screen(&screen, "the output pipe was closed; the session goes on")
+	w.screen(&screen, "the output pipe was closed; the session is still running")
 	restored("a broken pipe")
 	for line := range strings.Lines(w.must("fleet", "sessions", "box", "--jsonl")) {
 		if _, id, ok := strings.Cut(line, `"id":"`); ok && strings.Contains(line, `"running"`) {

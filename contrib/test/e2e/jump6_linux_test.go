@@ -84,7 +84,7 @@ Host *
 		}
 		for i, a := range answers {
 			w.poll("a question", func() error {
-				if n := strings.Count(b.String(), "Is it right (yes/no/fingerprint)?"); n != i+1 {
+				if n := strings.Count(b.String(), "Does it match (yes/no/fingerprint)?"); n != i+1 {
 					return fmt.Errorf("%d questions: %s", n, b.String())
 				}
 				return nil

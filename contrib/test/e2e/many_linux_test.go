@@ -84,7 +84,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	})
 
 	t.Run("a failure does not hide other results", func(t *testing.T) {
-		r := w.fails(3, "box-2: exit status 4\nfailed: box-2\nto repeat it for them: fleet exec box-2 ", "exec", "--all", "--parallel", "1", "--", "sh", "-c", "echo here; test $(id -un) = dana || exit 4")
+		r := w.fails(3, "box-2: exit status 4\nfailed: box-2\nto retry on these machines: fleet exec box-2 ", "exec", "--all", "--parallel", "1", "--", "sh", "-c", "echo here; test $(id -un) = dana || exit 4")
 		if r.out != "box-1: here\nbox-2: here\n" {
 			t.Errorf("want the output of both machines, got %s", r)
 		}

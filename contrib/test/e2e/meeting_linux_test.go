@@ -114,7 +114,7 @@ func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 	t.Parallel()
 	w, h, restartDepot := newMeetingWorld(t, func(*world) []string { return nil })
 	w.fails(255, "add --via-depot", "exec", "kiosk", "--", "true")
-	w.fails(9, "over a meeting", "stop", "kiosk", "--via-depot")
+	w.fails(9, "over a relayed connection", "stop", "kiosk", "--via-depot")
 
 	shell := w.typing("shell", "kiosk")
 	shell.shows("no link to kiosk; asking it to meet you at the depot (its next check is in")
@@ -182,7 +182,7 @@ fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec 
 
 	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
 	for _, command := range []*typedShell{shell, forward, reverse} {
-		command.ends("a person has cancelled it")
+		command.ends("a user cancelled it")
 	}
 	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|perl\\|fleet-plugins'")
 	w.wantNowhere("confidential", w.dir+"/plane")
@@ -253,12 +253,12 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 	shell := w.typing(asColleague...)
 	shell.shows("dana@")
 	w.must("fleet", "signers", "add", "kiosk", "--or-order", "--key", w.dir+"/colleague.pub", "--orders-only")
-	shell.shows("no longer a full signer")
+	shell.shows("no longer has full access to")
 	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|fleet-plugins'")
-	w.fails(255, "only a full signer", asColleague...)
+	w.fails(255, "only a signer with full access", asColleague...)
 
 	w.joinWithoutSSH(h, "erin", "closed", "--meetings", "off")
-	r := w.fails(3, "turned meetings off", "exec", "--all", "--via-depot", "--", "id", "-un")
+	r := w.fails(3, "turned off relayed connections", "exec", "--all", "--via-depot", "--", "id", "-un")
 	if !strings.Contains(r.out, "kiosk: dana") {
 		t.Errorf("want the output of the other machine: %s", r)
 	}
@@ -268,7 +268,7 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 
 	w.sh(h, "root", "systemctl stop user@$(id -u erin)")
 	w.must("fleet", "wait", "closed", "--for", "stopped", "--timeout", longTimeout)
-	w.fails(255, "cannot come to a meeting", "shell", "closed", "--via-depot")
+	w.fails(255, "cannot open a relayed connection", "shell", "closed", "--via-depot")
 	if n := w.show("closed").Orders.Waiting; n != 0 {
 		t.Errorf("%d orders still wait", n)
 	}
@@ -292,7 +292,7 @@ func (w *world) endsShellOfRemovedMember(h *lab.Host) {
 	shell.shows("dana@")
 	w.must("fleet", "team", "rm", "mo")
 	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|fleet-plugins'")
-	shell.ends("no meeting with kiosk")
+	shell.ends("no relayed connection to kiosk")
 }
 
 // withdrawsAtInterrupt freezes the machine, which then stays present for a minute.
@@ -331,7 +331,7 @@ func TestMeetingReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	w.fails(255, "--for-meetings", "exec", "box", "--via-depot", "--", "true")
 	use, _ := w.startDepot()
 	w.must("fleet", append(use, "--for-meetings")...)
-	w.fails(255, "turned meetings off", "exec", "box", "--via-depot", "--", "true")
+	w.fails(255, "turned off relayed connections", "exec", "box", "--via-depot", "--", "true")
 	w.install(h, "dana", "box", "--meetings", "on")
 	w.sh(h, "root", "systemctl disable --now ssh")
 	w.fails(255, "add --via-depot", "exec", "box", "--", "true")

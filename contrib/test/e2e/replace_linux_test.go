@@ -93,7 +93,7 @@ func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
 	w.hasMachines(1)
 
 	w.fails(0, "fleet "+strings.Join(uninstall, " "), "delete", "box")
-	w.fails(2, "one HOST", append(uninstall, "--dry-run")...)
+	w.fails(2, "a single HOST", append(uninstall, "--dry-run")...)
 	w.fails(5, "no agent is installed", append(uninstall, "--scope", "system")...)
 	w.fails(9, "1 workspace", uninstall...)
 	w.stopPlane()

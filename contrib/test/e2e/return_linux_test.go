@@ -85,7 +85,7 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 	w.fails(0, "one: this order ran ", "run", "--all", "--id", "patch", "--parallel", "100%", "--", "sudo", "systemctl", "reboot")
 	w.fails(3, "2 failed", "run", "--all", "--id", "early", "--", "false")
 	w.must("fleet", "run", "two", "--id", "late", "--", "true")
-	w.fails(3, "the later batch dana:late has run on two;", "order", "retry", "early", "--wait")
+	w.fails(3, "the later batch dana:late already ran on two;", "order", "retry", "early", "--wait")
 
 	t.Log("a change that breaks the next boot stops at the canary")
 	w.must("fleet", "run", "--all", "--id", "kernel", "--canary", "1", "--detach", "--", "sh", "-c",

@@ -158,7 +158,7 @@ func (b devBox) renewsMeetingAndLogin() {
 
 	b.stopPlane()
 	b.crashMeeting()
-	again.shows("so fleet cannot call box to the depot")
+	again.shows("so fleet cannot ask box to connect to the depot")
 	b.startPlane()
 	again.answers("four", "line 4 is four")
 }

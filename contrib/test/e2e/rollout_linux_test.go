@@ -81,7 +81,7 @@ func (w *world) checkTrustByName(h *lab.Host) { // R2
 	w.must("fleet", "trust", "rm", "web1")
 
 	a := w.atTerminal("trust", "web1")
-	for _, step := range [][2]string{{"Is it right", "y"}, {"Please type yes", wrong}, {"does not match", "256 " + right + " root@h1 (ED25519)"}} {
+	for _, step := range [][2]string{{"Does it match", "y"}, {"Please type yes", wrong}, {"does not match", "256 " + right + " root@h1 (ED25519)"}} {
 		w.screen(&a.screen, step[0])
 		io.WriteString(a.keys, step[1]+"\n")
 	}

@@ -90,7 +90,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			return nil
 		})
 		r := w.run("fleet", "order", "cancel", "hang")
-		if r.exit != 9 || !strings.Contains(r.err, "fleet order cancel --running hang") || !strings.Contains(r.err, "fleet: told ") { // R48
+		if r.exit != 9 || !strings.Contains(r.err, "fleet order cancel --running hang") || !strings.Contains(r.err, "fleet: notified ") { // R48
 			t.Errorf("want exit code 9, a hint, and machines that were told: %s", r)
 		}
 		if out := w.must("fleet", "order", "cancel", "--running", "hang"); !strings.Contains(out, "done (stopped)") {

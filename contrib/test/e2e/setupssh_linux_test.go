@@ -84,7 +84,7 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 		w.killAfter(step, setup()...)
 	}
 	w.shows(`"url": "`+url+`:9443"`, setup("--json")...)
-	w.fails(9, "which are in use", setup("--url", url+":8443")...)
+	w.fails(9, "and they are in use", setup("--url", url+":8443")...)
 	w.shows("mo", "run", "box", "--", "id", "-un")
 	if machines := w.must("fleet", "ls", "--jsonl"); strings.Count(machines, "\n") != 1 {
 		t.Errorf("want one machine, got %s", machines)
@@ -101,7 +101,7 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	// The host loses its server and its agent, and the person starts anew.
 	w.sh(h, "mo", "~/.local/share/fleet-agent/*/current/agentd uninstall")
 	w.sh(h, "root", "systemctl stop planed depotd; rm -rf /var/log/fleet /var/lib/fleet* /var/lib/private/* /etc/fleet*")
-	_, giveUp, _ := strings.Cut(w.fails(9, "an earlier plane", setup("--url", url+":9443")...).err, "first run: fleet ")
+	_, giveUp, _ := strings.Cut(w.fails(9, "a previous plane", setup("--url", url+":9443")...).err, "first run: fleet ")
 	forget, move, _ := strings.Cut(giveUp, " && ")
 	w.shows("", strings.Fields(forget)...)
 	w.sys("sh", "-c", move)

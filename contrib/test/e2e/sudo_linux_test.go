@@ -213,7 +213,7 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.sh(h, "root", "echo 'Defaults:dana,mo !requiretty' >>/etc/sudoers.d/defaults; mkdir -p /var/lib/fleet-agent; chown dana /var/lib/fleet-agent")
 	w.fails(9, "root runs nothing from there", install("--sudo", "--replace")...)
 	w.sh(h, "root", "chown root /var/lib/fleet-agent")
-	w.shows("its files stay in the account dana", install("--become", "--replace")...)
+	w.shows("its files remain in the account dana", install("--become", "--replace")...)
 	w.hasMachines(1)
 	w.shows("web: root", "exec", "-l", "role=web", "--", "id", "-un")
 	w.shows("would leave app=v1", "release", "sync", "--dry-run")

@@ -280,7 +280,7 @@ func (team *teamOfThree) iraLeaves() {
 	}
 	dana.startPlane()
 	dana.fails(8, "", "team", "status")
-	if out := dana.run("fleet", "team", "status").out; !strings.Contains(out, "still logs in to the plane") {
+	if out := dana.run("fleet", "team", "status").out; !strings.Contains(out, "can still log in to the plane") {
 		team.t.Errorf("the status does not name ira's account: %s", out)
 	}
 	again := dana.fails(8, "is still accepted by: ", "team", "rm", "ira")
@@ -344,7 +344,7 @@ func (team *teamOfThree) hostileRepositoryChangesNothing() {
 	mo.must("fleet", "team", "forget")
 	mo.fails(255, "no SSH destination", "exec", "sleeper", "--", "true")
 	mo.must("fleet", "team", "use", mo.checkout, "--team-admin", admin, "-i", mo.key)
-	r := mo.fails(9, "the depot does not have the team's list", "team", "sync")
+	r := mo.fails(9, "the depot does not have the member list", "team", "sync")
 	if !strings.Contains(r.err, "the machine rejected the member list") || !strings.Contains(r.err, "0 ok, 3 failed") {
 		team.t.Errorf("want a refusal from each machine: %s", r)
 	}
@@ -366,7 +366,7 @@ func (w *world) checkReleasedAgentFollowsTeam(h *lab.Host) {
 	w.must("fleet", "team", "init", w.dir+"/team")
 	join()
 	w.must("fleet", "order", "submit", "box", "--wait", "--", "true") // the agent skips the lists that the order brings
-	w.fails(8, "too old to verify the team's lists: box", "team", "rm", "mo")
+	w.fails(8, "too old to verify member lists: box", "team", "rm", "mo")
 	w.nothing(h, "dana", signers)
 
 	join()

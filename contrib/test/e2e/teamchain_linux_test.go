@@ -117,7 +117,7 @@ func (team *chainedTeam) laptopIsLost() {
 	next, _ := dana.newKey("next")
 	dana.must("fleet", "team", "add", "mo", "--key", next+".pub")
 	dana.must("fleet", "person", "key", "add", "mo", next+".pub")
-	r := dana.fails(8, "does not explain the signer "+team.fingerprint(hidden)+" of: kiosk", "team", "rm", "mo", "--key", team.fingerprint(mo.key))
+	r := dana.fails(8, "the signer "+team.fingerprint(hidden)+" is not in the member list, but is accepted by: kiosk", "team", "rm", "mo", "--key", team.fingerprint(mo.key))
 	if !strings.Contains(r.err, "is in the depot's --signers") {
 		team.t.Errorf("fleet does not name the depot's file: %s", r)
 	}
@@ -172,13 +172,13 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	byDana, _ := w.newKey("by-dana")
 	ada.must("fleet", "team", "add", "zed", "--key", byAda+".pub")
 	ada.must("fleet", "team", "sync")
-	dana.showsSoon("or in another team: web", "team", "status")
+	dana.showsSoon("or are in another team: web", "team", "status")
 	dana.fails(9, "team_list_older", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", dana.dir+"/image.sh", "--json") // R46
 	dana.must("fleet", "team", "add", "kim", "--key", byDana+".pub")
 	dana.fails(9, "another side of a fork", "team", "sync", "web")
 	dana.prints("runs", "run", "web", "--", "echo", "runs")
 	dana.poll("the report of the other side", func() error {
-		if out := dana.must("fleet", "team", "status"); !strings.Contains(out, "another side of a fork, or in another team: web") {
+		if out := dana.must("fleet", "team", "status"); !strings.Contains(out, "another side of a fork, or are in another team: web") {
 			return fmt.Errorf("the status is %q", out)
 		}
 		return nil

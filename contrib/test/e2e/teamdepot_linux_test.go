@@ -60,7 +60,7 @@ func TestTeamWorksWithoutGit(t *testing.T) { // R46, R49
 
 	// The depot is back without the removal, which the machine has confirmed.
 	dana.startDepot()
-	ada.showsSoon("or in another team: kiosk-north", "team", "status")
+	ada.showsSoon("or are in another team: kiosk-north", "team", "status")
 	ada.prints("private", "run", "kiosk-north", "--id", "meanwhile", "--", "echo", "private")
 	ada.prints("shell", "exec", "--via-depot", "kiosk-north", "--", "echo", "shell")
 	ada.fails(9, "team_list_older", "run", "-l", "role=kiosk", "--release", "till=v3", "--json", "--", "true")

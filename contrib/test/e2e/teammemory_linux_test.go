@@ -16,7 +16,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	mo := w.retriesForColleague(w.dir + "/depot")
 
 	w.fails(7, "", "run", "kiosk", "--id", "given-up", "--file", w.saveScript("large", "x"), "--", "sh", "-c", "exit 7")
-	mo.says("freed the files", "order", "cancel", "--running", "given-up")
+	mo.says("freed the batch's files", "order", "cancel", "--running", "given-up")
 	mo.fails(5, "no longer has the files", "order", "retry", "given-up")
 
 	later := w.saveScript("later", "the file of a cancelled batch")

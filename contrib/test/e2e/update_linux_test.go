@@ -491,7 +491,7 @@ func TestUpdateNamesVersionsAndAsksBeforeDowngrade(t *testing.T) { // R4
 			t.Errorf("want exit 9 after the question, got %d: %s", exit, a.screen.String())
 		}
 		w.runs("box", "900.0.0")
-		prints("takes 1 machine to an older version", "update", "box")
+		prints("downgrades the agent on 1 machine", "update", "box")
 	})
 	w.runs("box", "899.0.0")
 }

@@ -30,7 +30,7 @@ func TestNoFlagPrintsSecretGivenAsPath(t *testing.T) {
 				var out bytes.Buffer
 				args := append(strings.Fields(app.Name+" "+line), content, "--help") // --help keeps the command from running
 				exit := app.Main(args, command.IO{Stdout: &out, Stderr: &out, Getenv: func(string) string { return "" }})
-				if exit != fault.Usage || strings.Contains(out.String(), hidden) || !strings.Contains(out.String(), "needs the path of a file") {
+				if exit != fault.Usage || strings.Contains(out.String(), hidden) || !strings.Contains(out.String(), "must be a file path") {
 					t.Errorf("%q: exit code %d:\n%s", args, exit, &out)
 				}
 			}

@@ -72,7 +72,7 @@ func TestRepeatedFetchSkipsDeletedMachine(t *testing.T) {
 		w.run(dana, "fleet run --all"+fetch) // a simulated machine packs no files
 		w.mustf(dana, "fleet delete logger-2")
 		again := w.run(dana, "fleet run --all"+fetch)
-		if !strings.Contains(again.screen, "storing the files") || strings.Contains(again.screen, "address for orders") {
+		if !strings.Contains(again.screen, "storing the files") || strings.Contains(again.screen, "encryption key") {
 			w.failf("want fleet to store the files of the remaining machines only")
 		}
 	})

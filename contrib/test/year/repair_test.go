@@ -94,7 +94,7 @@ func TestDeletionOffersUninstallOnlyWhereItIsSafe(t *testing.T) {
 		flashed, retired := w.machines[0], w.machines[1]
 		old := flashed.id()
 		w.flash(flashed)
-		if r := w.exits(0, mo, "fleet delete "+old, "has replaced"); strings.Contains(r.screen, "uninstall") {
+		if r := w.exits(0, mo, "fleet delete "+old, "was replaced by"); strings.Contains(r.screen, "uninstall") {
 			w.failf("the hint would remove the agent of the new disk")
 		}
 		w.exits(0, mo, "fleet delete "+retired.name, "fleet uninstall "+retired.id()+" --or-order")
@@ -110,7 +110,7 @@ func TestDeletionKnowsReplacementThatRestoreHasLost(t *testing.T) {
 		old := w.machines[3].id()
 		w.flash(w.machines[3])
 		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
-		w.exits(0, dana, "fleet delete "+old, "has replaced")
+		w.exits(0, dana, "fleet delete "+old, "was replaced by")
 		w.settle()
 	})
 }

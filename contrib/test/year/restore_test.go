@@ -127,7 +127,7 @@ func (w *world) openServer(invited string, admins []*person) {
 	w.failf("no administrator can bring the server up to date")
 }
 
-var colleaguesHint = regexp.MustCompile(`Your colleagues run: (.*)`)
+var colleaguesHint = regexp.MustCompile(`Ask your colleagues to run: (.*)`)
 
 func (w *world) tellColleagues(admin *person, screen string) {
 	hint := colleaguesHint.FindStringSubmatch(screen)

@@ -20,7 +20,7 @@ var restrictions = []event{
 // requireKept checks that a machine runs a version, and that fleet has no objection.
 func (w *world) requireKept(m *machine, v *version) {
 	p := w.anyone(administrator, member)
-	w.requireNoOrders(0, p, "fleet release sync", "no machine lacks an order")
+	w.requireNoOrders(0, p, "fleet release sync", "no machines need an order")
 	w.requireContent(p)
 	w.requireRunning(m, v)
 }

@@ -84,7 +84,7 @@ func (w *world) repeatRollback() {
 	w.exits(fault.Partial, ci, broken)
 	p := w.anyone(administrator, member)
 	w.exits(0, p, "fleet release back logger", ": 1 ok, 0 failed")
-	w.requireNoOrders(0, p, "fleet release sync", "no machine lacks an order")
+	w.requireNoOrders(0, p, "fleet release sync", "no machines need an order")
 	w.requireContent(p)
 	w.declines(p, "fleet release back logger", "already back")
 	w.requireNoOrders(fault.Refused, ci, broken, p.name+" has taken back")

@@ -151,7 +151,7 @@ func (w *world) enter(p *person, line string, killAt int) result {
 var firstHints = map[string]*regexp.Regexp{
 	"login":    regexp.MustCompile(`(?m)(fleet login( https://\S+)?)$`),
 	"replace":  regexp.MustCompile(`hint: to replace them first: (.*) &&`),
-	"withdraw": regexp.MustCompile(`hint: .*withdraw it.*(fleet delete m_\w+)`),
+	"withdraw": regexp.MustCompile(`hint: .*revoke it.*(fleet delete m_\w+)`),
 }
 
 // run enters a command. If fleet asks for another command first, the person enters that and tries again.

@@ -22,8 +22,8 @@ func checksCommand(via reach.Reach) *command.Command {
 		Name:    "checks",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "print the last result and output of a machine's health checks",
-		Help: `The output never reaches the plane, so fleet asks the machine: over SSH, or else through the
-depot. The exit code is 0 even if a check fails. fleet probe runs the checks now.`,
+		Help: `The plane never sees the output, so fleet asks the machine directly, over SSH or through the
+depot. The exit code is 0 even if a check fails. To run the checks now, use fleet probe.`,
 		Replaceable: true,
 		Max:         -1,
 		Flags:       command.JSONFlags(true).With(checksSpec.Flags()...),
@@ -82,5 +82,5 @@ func orByOrder(err error, machine string) error {
 		return err
 	}
 	order := command.Quote("fleet", "run", machine, "--", "sh", "-c", `"$FLEET_AGENTD" health`)
-	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nan order prints the same: "+order))
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nto get the same output with an order: "+order))
 }

@@ -29,14 +29,15 @@ func drainCommand(via reach.Reach) *command.Command {
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "refuse new sessions on a machine",
 		Help: `Running sessions continue, and fleet attach still works. The machine refuses new sessions from
-everybody until fleet undrain. Files, copies and forwards still work. The machine keeps
-draining after a restart or reboot.
+all users until you run fleet undrain. File commands, copies and forwards still work. The
+machine stays drained after a restart or reboot.
 
-With --wait, the command returns when no session runs and no workspace is being created, prepared
-or removed. If --timeout ends first, the exit code is 8, and the machine keeps draining.`,
+With --wait, the command returns once no session is running and no workspace is being created,
+prepared or removed. If --timeout expires first, the exit code is 8 and the machine keeps
+draining.`,
 		Max: -1,
 		Flags: command.JSONFlags(true).With(
-			command.Bool(&opts.wait, "wait", "wait until no session runs"),
+			command.Bool(&opts.wait, "wait", "wait until no sessions are running"),
 			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
 		).With(drainSpec.Flags()...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrain(ctx, c, via, opts) }),
@@ -70,7 +71,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		s, err := a.Status(ctx)
 		switch {
 		case err == nil && s.Sessions > 0:
-			busy = phrase.Count(s.Sessions, "session still runs", "sessions still run")
+			busy = phrase.Count(s.Sessions, "session is still running", "sessions are still running")
 		case err == nil && s.Workspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
 			busy = phrase.Count(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
@@ -78,7 +79,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		case ctx.Err() == nil && !reach.Unreachable(err):
 			return nil, err
 		case busy == "":
-			busy = "the agent does not answer"
+			busy = "the agent is not responding"
 		}
 		select {
 		case <-ctx.Done():

@@ -29,12 +29,12 @@ func probeCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "probe",
 		Args:    "MACHINE…|SELECTOR",
-		Summary: "check now whether something blocks work on a machine",
-		Help: `The machine runs its probes, and fleet prints the blockers with their remedies. The exit code is 0
-even if the machine is blocked. fleet wait --for ready fails in that case.
+		Summary: "check now whether anything blocks work on a machine",
+		Help: `The machine runs its probes, and fleet prints each blocker and how to fix it. The exit code is 0
+even if the machine is blocked; use fleet wait --for ready if you need a failure in that case.
 
-fleet reaches the machine over SSH. Without a link, or with --request, fleet asks through the plane
-and waits for the machine's next checks.`,
+fleet connects to the machine over SSH. Without a link, or with --request, it sends the request
+through the plane and waits for the machine's next check-ins.`,
 		Max: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
@@ -76,7 +76,7 @@ func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit t
 	status, err := agent.Probe(ctx)
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			err = fault.New(fault.NotYet, "not_yet", "%s has not answered within %v", one.Label(), limit)
+			err = fault.New(fault.NotYet, "not_yet", "%s did not respond within %v", one.Label(), limit)
 		}
 		return fanout.Outcome{}, err
 	}

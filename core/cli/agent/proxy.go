@@ -21,9 +21,9 @@ var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}
 func proxyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "proxy",
-		Summary: "manage the proxy through which machines reach the plane",
-		Help: `The plane does not know the address of a proxy, so these commands connect over SSH,
-unless set has --or-order. On this computer, fleet uses HTTPS_PROXY and NO_PROXY.`,
+		Summary: "manage the proxy that machines use to reach the plane",
+		Help: `The plane does not know proxy addresses, so these commands connect over SSH, unless you run set
+with --or-order. On your workstation, fleet uses HTTPS_PROXY and NO_PROXY.`,
 		Sub: []*command.Command{proxyShowCommand(b), proxySetCommand(b)},
 	}
 }
@@ -63,8 +63,8 @@ func proxySetCommand(b installenv.Build) *command.Command {
 		Name:    "set",
 		Args:    "MACHINE…|SELECTOR --proxy URL",
 		Summary: "change the proxy of machines",
-		Help: `Each machine first tests the new setting, and keeps its old one if the plane does not
-answer. The agent uses the new setting at once. Sessions continue.
+		Help: `Each machine tests the new setting first, and keeps the old one if the plane does not respond.
+The agent switches to the new setting immediately. Sessions continue.
 
 ` + agentmaint.Help,
 		Max:   -1,

@@ -28,7 +28,7 @@ func restartCommand(via reach.Reach) *command.Command {
 		Name:    "restart",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "restart the agent of a machine",
-		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + agentmaint.Help,
+		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a user stopped it. In that case, use fleet start.\n\n" + agentmaint.Help,
 		Max:     -1,
 		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
 		Run:     factory.Run(opts.run),
@@ -86,7 +86,7 @@ func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.Agent
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fault.New(fault.NotYet, "not_restarted", "the agent does not answer after the restart")
+			return nil, fault.New(fault.NotYet, "not_restarted", "the agent is not responding after the restart")
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

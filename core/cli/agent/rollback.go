@@ -25,10 +25,10 @@ func rollbackCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "rollback",
 		Args:    "MACHINE…|SELECTOR",
-		Summary: "return machines to the version before the last update",
-		Help: `Running sessions continue. If the previous version does not check in, the machine
-returns to the current one by itself. A second rollback undoes the first. In a script that
-can run again, select the machines with --agent-version and the version that they leave.
+		Summary: "roll machines back to their previous agent version",
+		Help: `Running sessions continue. If the previous version does not check in, the machine automatically
+returns to the current one. A second rollback undoes the first, so in a script that may be
+rerun, select the machines with --agent-version and the version you are rolling back from.
 
 ` + agentmaint.Help,
 		Max:   -1,

@@ -15,7 +15,7 @@ func startCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "start",
 		Args:    "MACHINE…|SELECTOR",
-		Summary: "start the agent of a machine after a stop",
+		Summary: "start a stopped agent",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...),
 		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),

@@ -18,13 +18,13 @@ func stopCommand(via reach.Reach) *command.Command {
 		Name:    "stop",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "stop the agent of a machine",
-		Help:    "The agent tells the plane that it is stopping. It stays stopped until fleet start, even after a reboot, a login, an install or an update. Running sessions continue.",
+		Help:    "The agent tells the plane that it is stopping. It stays stopped until you run fleet start, even after a reboot, login, install or update. Running sessions continue.",
 		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...).With(command.Bool(&viaDepot, "via-depot", "").Hidden()),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			if viaDepot {
-				return fault.New(fault.Refused, wire.CodeForbidden, "cannot stop an agent over a meeting, because nothing could start it again").
-					WithHint("to keep work away from the machine, use fleet drain")
+				return fault.New(fault.Refused, wire.CodeForbidden, "cannot stop an agent over a relayed connection, because you could not start it again").
+					WithHint("to stop the machine from accepting work, use fleet drain")
 			}
 			return changeState(ctx, c, via, spec, stopAgent)
 		}),

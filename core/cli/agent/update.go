@@ -30,16 +30,16 @@ type updateOptions struct {
 
 // UpdatesTopic is fleet help updates.
 var UpdatesTopic = command.Topic{Name: "updates", Summary: "when fleet updates an agent automatically", Text: `
-When you connect to a machine that runs an
-older version, the process that shares SSH connections (fleet help mux) updates it
-after its sessions, forwards and copies end. The next command reports the update on
-standard error, and fleet mux status shows it. An automatic update never installs a
-version that failed on the machine, that was rolled back, or that fleet cannot compare
-with the current one. fleet update does. An automatic update changes no plugin, so it
-skips a machine whose plugins this computer lacks.
+When you connect to a machine that runs an older agent, the process that shares SSH connections
+(fleet help mux) updates the agent once its sessions, forwards and copies have finished. Your
+next command reports the update on standard error, and fleet mux status shows it.
 
---updates notice only reports that a newer version exists, and --updates never turns
-automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`}
+Unlike fleet update, an automatic update never installs a version that failed on the machine,
+that was rolled back, or that fleet cannot compare with the current one. It never changes
+plugins either, so it skips machines with plugins that are not installed on your workstation.
+
+--updates notice only reports that a newer version exists, and --updates never turns automatic
+updates off. You can also set FLEET_UPDATES, or the updates key in the configuration.`}
 
 var updateSpec = fanout.Spec{Does: "update", Linked: true}
 
@@ -49,29 +49,29 @@ func updateCommand(b installenv.Build) *command.Command {
 		Name:    "update",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "update the agent on machines",
-		Help: `The machine gets the version that this fleet has. The previous version stays there for
-fleet rollback. If the new version does not check in, the machine returns to the
-previous one by itself. While sessions run on a machine, its update is deferred;
---wait waits until they end.
+		Help: `fleet installs the agent version that it ships with. The previous version stays on the machine
+for fleet rollback. If the new version does not check in, the machine rolls back automatically.
+The update is deferred while sessions are running on the machine; --wait waits for them to
+finish.
 
-With --canary or --max-failed, a machine counts as updated only when the new version has
-run for a minute without a restart. Otherwise it returns to the previous one.
+With --canary or --max-failed, a machine counts as updated only after the new version has run
+for a minute without restarting. Otherwise it rolls back.
 
-The machine also gets the probes and service managers of fleet plugin install, and your
-key then signs the artifact. If the machine has a plugin that this computer lacks, or a
-newer version of it, fleet refuses, unless a flag names that plugin.
+The update includes the probes and service managers that you added with fleet plugin install, in
+which case your key signs the artifact. If the machine has a plugin that is missing or older on
+your workstation, fleet refuses to update it unless you name that plugin in a flag.
 
---dry-run shows from which version to which each machine would go. If the version of this
-fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
+--dry-run shows each machine's current and target version. If the update would downgrade a
+machine, fleet prints a warning and, on a terminal, asks for confirmation.
 
-` + agentmaint.Help + ` The orders need a depot (fleet help depot), and wait until
-nothing else runs on their machines.
+` + agentmaint.Help + ` The orders require a depot (fleet help depot), and wait until nothing else is running on the
+machine.
 
 fleet also updates machines automatically: see fleet help updates.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), opts.orOrder.Flags(), command.Flags{
-			command.Bool(&opts.wait, "wait", "wait until no session runs"),
-			command.Bool(&opts.yes, "yes", "do not ask before a downgrade"),
+			command.Bool(&opts.wait, "wait", "wait until no sessions are running"),
+			command.Bool(&opts.yes, "yes", "downgrade without prompting"),
 			command.Strings(&opts.losses.Remove, "remove-plugin", "remove the plugin `KIND-NAME` from the machines"),
 			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "allow an older version of the plugin `KIND-NAME`"),
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),

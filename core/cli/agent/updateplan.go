@@ -131,7 +131,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	if len(older) > namedDowngrades {
 		named += ", …"
 	}
-	c.Notef("this takes %s to an older version: %s", phrase.Count(len(older), "machine", "machines"), named)
+	c.Notef("this downgrades the agent on %s: %s", phrase.Count(len(older), "machine", "machines"), named)
 	if p.opts.yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}
@@ -140,5 +140,5 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 		return err
 	}
 	return fault.New(fault.Refused, "downgrade_declined", "no machine was changed").
-		WithHint("this fleet has the older version; install a newer fleet, or point FLEET_ARTIFACT_DIR at newer artifacts")
+		WithHint("your copy of fleet ships an older agent; upgrade fleet, or point FLEET_ARTIFACT_DIR at newer artifacts")
 }

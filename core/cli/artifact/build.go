@@ -40,7 +40,7 @@ func buildCommand(b installenv.Build) *command.Command {
 		Standalone: true,
 		Args:       "DIR",
 		Summary:    "pack the programs in DIR into a signed artifact",
-		Help:       "DIR contains agentd, agentd-shim and fleet-plugins, built for one platform. A file THIRD_PARTY_NOTICES there is packed too.",
+		Help:       "DIR must contain agentd, agentd-shim and fleet-plugins, built for one platform. If it contains a THIRD_PARTY_NOTICES file, that is packed too.",
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},
@@ -226,7 +226,7 @@ func describeVendor(ctx context.Context, ask describes, path, platform string, c
 		}
 	}
 	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
-		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only a probe or a service manager whose file name is the reported name", path, d.FileName())
+		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only probes and service managers whose file name matches their reported name", path, d.FileName())
 	}
 	return e, nil
 }

@@ -33,19 +33,19 @@ func bundleCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "bundle",
 		Summary: "write one file that enrolls or updates a machine without SSH",
-		Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
-keys. It contains no secret, and works for any number of machines. The command prints
-the SHA-256 of the file, as sha256sum does. The agent comes with the probes and service
-managers of fleet plugin install, and your key then signs it.
+		Help: `The file is a shell archive that contains the agent, your plane's URL and pin, and public keys.
+It contains no secrets and works for any number of machines. The command prints the file's
+SHA-256 in sha256sum format. The agent includes the probes and service managers that you added
+with fleet plugin install, in which case your key signs it.
 
-Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.sh. The
-machine shows a code for fleet approve. On an installed machine, agentd update
-fleet-join.sh updates the agent.
+Copy the file to the machine, verify its SHA-256 there, and run sh fleet-join.sh. The machine
+shows a code to pass to fleet approve. If the agent is already installed, agentd update
+fleet-join.sh updates it.
 
-With --image, this is fleet image build.`,
+With --image, this command is the same as fleet image build.`,
 		Flags: opts.flags().With(
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
-			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
+			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or your login key)"),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
@@ -122,17 +122,17 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return fmt.Errorf("cannot write the bundle: %w", err)
 	}
 	if replaces && !c.WantsJSON() {
-		c.Notef("replaced the earlier %s", out)
+		c.Notef("overwrote the existing %s", out)
 	}
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}
 	return c.Show(doc, nil, func() error {
 		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
 		if opts.image == "" {
-			c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
+			c.Notef("Copy the file to the machine, verify its SHA-256 there, and run it with sh.")
 		} else {
-			c.Notef("recorded the image %s in %s%s", opts.image, p.Team().Dir, team.WithGit(p.Team(), "; commit that for your team"))
-			c.Notef("The file is a secret. In the image, run as root: %s", command.Quote("sh", filepath.Base(out), "--at-boot"))
+			c.Notef("recorded the image %s in %s%s", opts.image, p.Team().Dir, team.WithGit(p.Team(), "; commit the change to share it with your team"))
+			c.Notef("Keep this file secret. In the image, run as root: %s", command.Quote("sh", filepath.Base(out), "--at-boot"))
 		}
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)
 		return err
@@ -163,7 +163,7 @@ func bundleSigners(c *command.Call, file string, p *localstate.Plane) ([]wire.Si
 		return keyring.ReadSigners(c, file)
 	}
 	if p.Login().PublicKey() == "" {
-		return nil, fault.Usagef("this computer has not stored your public login key").WithHint("log in again, or name the signers with --signers FILE")
+		return nil, fault.Usagef("your public login key is not stored on this workstation").WithHint("log in again, or specify the signers with --signers FILE")
 	}
 	keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
 	return keys, err

@@ -24,7 +24,7 @@ func (opts *bundleOptions) checkImage(p *localstate.Plane) error {
 	case wire.CheckName(opts.image) != nil:
 		return fault.Usagef("--image: %s", wire.ErrName)
 	case opts.signersFile != "":
-		return fault.Usagef("--image and --signers exclude each other, because the signers of an image are those of the team")
+		return fault.Usagef("cannot use --signers with --image: an image always uses the team's signers")
 	}
 	return team.RequireImages(p)
 }

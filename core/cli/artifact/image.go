@@ -15,7 +15,7 @@ func ImageCommand(b installenv.Build) *command.Command {
 	list.Name = "ls"
 	return &command.Command{
 		Name:        "image",
-		Summary:     "prepare disk images whose copies join by themselves",
+		Summary:     "prepare disk images whose copies join automatically",
 		Replaceable: true,
 		Sub:         []*command.Command{buildImageCommand(b), list, retireCommand()},
 	}
@@ -26,18 +26,20 @@ func buildImageCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "build",
 		Args:    "NAME",
-		Summary: "write the file that puts the agent into a disk image",
-		Help: `While you build the image, run sh fleet-join.sh --at-boot as root. Each copy then waits for
-fleet approve, with the serial number of its firmware, or with the output of --serial-command CMD.
+		Summary: "write the installer that adds the agent to a disk image",
+		Help: `While building the image, run sh fleet-join.sh --at-boot as root. Each copy of the image then
+waits for fleet approve, and identifies itself by its firmware serial number or by the output of
+--serial-command CMD.
 
-The file is a secret: it has a new key, and a join token. The key admits nothing. An image needs a team.`,
+Keep the file secret: it contains a new key and a join token. The key alone cannot admit a
+machine. Images require a team.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.image},
 		Flags:      opts.flags(),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			if opts.image == "" {
-				return fault.Usagef("the name of the image is empty")
+				return fault.Usagef("the image name is empty")
 			}
 			return opts.run(ctx, e, c)
 		})),

@@ -16,7 +16,7 @@ func imagesCommand() *command.Command {
 	return &command.Command{
 		Name:    "images",
 		Summary: "list the team's disk images",
-		Help:    "Each file from fleet image build has its own key, and its own row.",
+		Help:    "Each file written by fleet image build has its own key and appears in its own row.",
 		Flags:   command.ListFlags(),
 		Run:     factory.Run(runImages),
 	}
@@ -64,7 +64,7 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 		return command.PrintList(c.Call, doc, doc.Images)
 	}
 	if len(images) == 0 {
-		c.Notef("no images; make one with: fleet image build NAME")
+		c.Notef("no images; create one with: fleet image build NAME")
 		return nil
 	}
 	return grid.Write(termtable.Of(c.Call))

@@ -15,11 +15,11 @@ func retireCommand() *command.Command {
 	return &command.Command{
 		Name:    "retire",
 		Args:    "NAME",
-		Summary: "approve no more copies of a disk image",
-		Help: `This retires every file that fleet image build NAME has written so far, and cannot
-be undone. It counts on each computer that has got the change, and a plane with a
-gate token refuses the copies at once. Machines that have joined are not affected, and a copy can
-still join with a file from fleet admit.`,
+		Summary: "stop approving copies of a disk image",
+		Help: `This retires every file that fleet image build NAME has written so far, and cannot be undone. It
+takes effect on each workstation that receives the change, and a plane with a gate token refuses
+the copies immediately. Machines that have already joined are not affected, and a copy can still
+join with a file from fleet admit.`,
 		Min:   1,
 		Max:   1,
 		Flags: command.JSONFlags(false),
@@ -43,14 +43,14 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if planeErr != nil {
-		c.Notef("fleet: warning: the plane may still let the copies ask for approval: %s\nto end that, log in as an operator or an owner, and run: %s",
+		c.Notef("fleet: warning: the plane may still accept approval requests from copies of the image: %s\nto block them, log in as an operator or an owner, and run: %s",
 			planeErr, command.Quote("fleet", "image", "retire", name))
 	}
 	if ended > 0 {
-		c.Notef("ended %s at the plane", phrase.Count(ended, "join token", "join tokens"))
+		c.Notef("revoked %s at the plane", phrase.Count(ended, "join token", "join tokens"))
 	}
 	if retired > 0 {
-		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir, team.WithGit(p.Team(), "; commit that for your team"))
+		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir, team.WithGit(p.Team(), "; commit the change to share it with your team"))
 	}
 	return showImages(ctx, c, p)
 }

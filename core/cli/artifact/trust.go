@@ -20,7 +20,7 @@ func trustCommand(b installenv.Build) *command.Command {
 		Name:       "trust",
 		Standalone: true,
 		Args:       "PUBLIC-KEY-FILE",
-		Summary:    "trust the artifacts that are signed with a key",
+		Summary:    "trust artifacts signed with a key",
 		Min:        1,
 		Max:        1,
 		Run:        factory.Run(installenv.With(b, runTrust)),

@@ -14,7 +14,7 @@ func verifyCommand(b installenv.Build) *command.Command {
 		Name:       "verify",
 		Standalone: true,
 		Args:       "MANIFEST",
-		Summary:    "verify the signature and the archive of an artifact",
+		Summary:    "verify an artifact's signature and archive",
 		Min:        1,
 		Max:        1,
 		Flags:      command.JSONFlags(false),

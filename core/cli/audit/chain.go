@@ -23,7 +23,7 @@ const auditBrokenHint = "save the plane's current log (fleet audit --jsonl), and
 	"if the plane was restored from a backup, accept the log with fleet audit verify --reset"
 
 func auditBroken(format string, args ...any) *fault.Error {
-	return fault.New(fault.Failure, "audit_broken", "the audit log is not valid: "+format, args...).WithHint(auditBrokenHint)
+	return fault.New(fault.Failure, "audit_broken", "the audit log is invalid: "+format, args...).WithHint(auditBrokenHint)
 }
 
 // add verifies the next entry.
@@ -38,10 +38,10 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 	}
 	sum, ok := e.Sum()
 	if e.Prev != c.head.Hash || !ok {
-		return auditBroken("entry %d does not contain the hash of the entry before it", e.Seq)
+		return auditBroken("entry %d does not contain the previous entry's hash", e.Seq)
 	}
 	if sum != e.Hash {
-		return auditBroken("entry %d was changed", e.Seq)
+		return auditBroken("entry %d was modified", e.Seq)
 	}
 	if e.Seq == c.known.Seq && e.Hash != c.known.Hash {
 		return auditBroken("entry %d has changed since the previous verification", e.Seq)
@@ -71,7 +71,7 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 	case c.known.Seq == c.removed.Seq:
 		return auditBroken("entry %d has changed since the previous verification", c.known.Seq)
 	}
-	return fault.New(fault.Failure, "audit_pruned", "the plane's operator removed the audit entries up to %d, but this computer has verified them only up to %d", c.removed.Seq, c.known.Seq).
+	return fault.New(fault.Failure, "audit_pruned", "the plane's operator pruned the audit log up to entry %d, but this workstation has verified it only up to entry %d", c.removed.Seq, c.known.Seq).
 		WithHint("if you need the removed entries, ask the operator for the exported file; to accept the log without them, run fleet audit verify --reset")
 }
 
@@ -84,9 +84,9 @@ func (c *auditChain) end(head wire.AuditHead) error {
 	case c.head.Seq < c.known.Seq:
 		return auditBroken("it ends at entry %d, but the previous verification reached entry %d", c.head.Seq, c.known.Seq)
 	case head.Seq == c.head.Seq && head.Seq > 0 && head.Hash != c.head.Hash:
-		return auditBroken("the last entry (%d) does not have the hash that the plane reports for it", head.Seq)
+		return auditBroken("the last entry (%d) does not match the hash that the plane reports", head.Seq)
 	case head.Seq != c.head.Seq:
-		return auditBroken("the plane says that the last entry is %d, but the last entry that it sent is %d", head.Seq, c.head.Seq)
+		return auditBroken("the plane reports entry %d as the last one, but the last entry it sent is %d", head.Seq, c.head.Seq)
 	case c.removed.Seq > 0 && !c.recorded:
 		return auditBroken("it begins at entry %d, and no entry records that earlier ones were removed", c.removed.Seq+1)
 	}

@@ -41,7 +41,7 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 		"pruned after what was verified":          {log[3:], headOf(log[4]), ""},
 		"pruned up to what was verified":          {log[3:], headOf(log[2]), ""},
 		"pruned up to another entry":              {log[3:], forged, "has changed since the previous verification"},
-		"pruned beyond what was verified":         {log[3:], headOf(log[1]), "verified them only up to 2"},
+		"pruned beyond what was verified":         {log[3:], headOf(log[1]), "verified it only up to entry 2"},
 		"pruned only in part":                     {log[2:], headOf(log[4]), ""},
 		"pruned more than recorded":               {log[4:], headOf(log[5]), "no entry records"},
 		"pruned without a record":                 {silent[3:], headOf(log[4]), "no entry records"},

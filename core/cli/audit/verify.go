@@ -19,13 +19,13 @@ func verifyCommand() *command.Command {
 	return &command.Command{
 		Name:    "verify",
 		Summary: "verify the hash chain of the audit log",
-		Help: `fleet computes the whole chain again and compares it with the last entry that it
-verified before. It fails if an entry was changed or removed. The operator of the plane can
-remove old entries with planed audit prune, which the log records. It is then valid if you
-verified it up to these entries before, or never.
+		Help: `fleet recomputes the whole chain and compares it with the last entry it verified previously. It
+fails if an entry was modified or removed. The plane's operator can remove old entries with
+planed audit prune, which is itself logged. A pruned log is still valid if you had already
+verified the removed entries, or if you are verifying it for the first time.
 
-A plane that was restored from a backup has lost its latest entries. If you know that
-this is the reason, --reset accepts the chain as it is now.`,
+A plane that was restored from a backup is missing its latest entries. If you know that this
+caused the failure, use --reset to accept the current chain.`,
 		Flags: command.JSONFlags(true).With(command.Bool(&opts.reset, "reset", "ignore the result of the previous verification")),
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runVerify(ctx, c, opts) }),
 	}
@@ -65,7 +65,7 @@ func printVerified(c *command.Call, chain auditChain) error {
 		}
 		return c.Print(doc)
 	}
-	before := "first verification on this computer"
+	before := "first verification on this workstation"
 	if chain.known.Seq > 0 {
 		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", chain.known.Seq)
 	}

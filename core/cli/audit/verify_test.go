@@ -24,8 +24,8 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 	}{
 		"nothing":   {func(*inprocess.Plane) {}, ""},
 		"grown":     {func(p *inprocess.Plane) { p.Audit = clitest.AuditChain(5) }, ""},
-		"altered":   {func(p *inprocess.Plane) { p.Audit[1].Actor = "person:eve" }, "entry 2 was changed"},
-		"detail":    {func(p *inprocess.Plane) { p.Audit[1].Detail["to"] = "x" }, "entry 2 was changed"},
+		"altered":   {func(p *inprocess.Plane) { p.Audit[1].Actor = "person:eve" }, "entry 2 was modified"},
+		"detail":    {func(p *inprocess.Plane) { p.Audit[1].Detail["to"] = "x" }, "entry 2 was modified"},
 		"removed":   {func(p *inprocess.Plane) { p.Audit = slices.Delete(p.Audit, 1, 2) }, "found entry 3 instead of entry 2"},
 		"swapped":   {func(p *inprocess.Plane) { p.Audit[1], p.Audit[2] = p.Audit[2], p.Audit[1] }, "found entry 3 instead of entry 2"},
 		"beheaded":  {func(p *inprocess.Plane) { p.Audit = p.Audit[1:] }, "no entry records that earlier ones were removed"},
@@ -39,8 +39,8 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 				prev = p.Audit[i].Hash
 			}
 		}, "entry 3 has changed since the previous verification"},
-		"another head": {func(p *inprocess.Plane) { p.Head = &wire.AuditHead{Seq: 4, Hash: strings.Repeat("ab", 32)} }, "the plane says that the last entry is 4, but the last entry that it sent is 3"},
-		"no prev":      {func(p *inprocess.Plane) { p.Audit[2].Prev = "zz" }, "entry 3 does not contain the hash of the entry before it"},
+		"another head": {func(p *inprocess.Plane) { p.Head = &wire.AuditHead{Seq: 4, Hash: strings.Repeat("ab", 32)} }, "the plane reports entry 4 as the last one, but the last entry it sent is 3"},
+		"no prev":      {func(p *inprocess.Plane) { p.Audit[2].Prev = "zz" }, "entry 3 does not contain the previous entry's hash"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := inprocess.NewPlane(t)

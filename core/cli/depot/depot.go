@@ -21,15 +21,16 @@ func Command(b installenv.Build) *command.Command {
 	serve.Standalone = true
 	return &command.Command{
 		Name:    "depot",
-		Summary: "exchange output and files with machines that SSH does not reach",
-		Help: `A depot is storage that you and your machines both reach by outbound HTTPS. Machines upload the
-output of their orders to it, encrypted for your computer and your team's. fleet run and fleet order output read
-it there if SSH does not reach a machine. Machines need no setting, and the plane does not know
-of the depot. It also carries the files of fleet run --file and --fetch. At the built-in
-depot, fleet shell, cp, forward and others meet a machine without a link: see --via-depot.
+		Summary: "exchange output and files with machines that SSH cannot reach",
+		Help: `A depot is storage that both you and your machines reach over outbound HTTPS. Machines upload
+order output to it, encrypted for your workstation and those of your team. fleet run and fleet
+order output read the output from the depot when a machine is not reachable over SSH. Machines
+need no configuration, and the plane does not know about the depot. The depot also transfers
+files for fleet run --file and --fetch. The built-in depot can relay fleet shell, cp, forward
+and other commands to a machine without a link: see --via-depot.
 
-Run fleet depot serve on a server, and then the command that it prints on your computer. An
-S3-compatible bucket works too: see fleet help depot use.`,
+Run fleet depot serve on a server, then run the command it prints on your workstation. An
+S3-compatible bucket also works: see fleet help depot use.`,
 		Replaceable: true,
 		Sub:         []*command.Command{useCommand(b), showCommand(), forgetCommand(), serve},
 	}
@@ -38,9 +39,10 @@ S3-compatible bucket works too: see fleet help depot use.`,
 func forgetCommand() *command.Command {
 	return command.WithDone(&command.Command{
 		Name:    "forget",
-		Summary: "stop using the chosen depot",
-		Help: `Orders that are already submitted still upload their output. This computer keeps its key, so it
-can read that output if you choose the depot again. In a team, the team stops using the depot.`,
+		Summary: "stop using the current depot",
+		Help: `Orders that were already submitted still upload their output. This workstation keeps its key, so
+it can read that output if you select the depot again. In a team, the whole team stops using the
+depot.`,
 		Run: factory.Run(runForget),
 	})
 }

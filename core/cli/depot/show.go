@@ -39,13 +39,13 @@ const schemaDepot = "fleet.depot/v1"
 func showCommand() *command.Command {
 	return &command.Command{
 		Name:    "show",
-		Summary: "show the chosen depot, how full it is, and this computer's public key",
-		Help: `For the built-in depot, fleet first frees the files of batches that need no retry. It then shows
-the share of each limited key, and lists this computer's uploads that remain. fleet order cancel
-frees the files of a batch that has failed.
+		Summary: "show the current depot, its usage, and this workstation's public key",
+		Help: `For the built-in depot, fleet first frees the files of batches that do not need a retry. It then
+shows how much space each limited key uses, and lists this workstation's remaining uploads. To
+free the files of a failed batch, use fleet order cancel.
 
-The exit code is 5 if no depot is chosen, and 0 if the depot does not answer. To test the depot,
-run fleet depot use again.`,
+The exit code is 5 if no depot is configured, but 0 if the depot does not respond. To test the
+depot, run fleet depot use again.`,
 		Flags: command.JSONFlags(false),
 		Run:   factory.Run(runShow),
 	}
@@ -57,12 +57,12 @@ func runShow(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if place == nil {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is chosen").WithHint("fleet help depot")
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is configured").WithHint("fleet help depot")
 	}
 	doc := depotDoc{Location: *place}
 	if place.Bucket == "" {
 		if err := doc.addUsage(ctx, c); err != nil {
-			c.Notef("fleet: cannot tell how full the depot is: %s", err)
+			c.Notef("fleet: cannot get the depot's usage: %s", err)
 		}
 	}
 	return printDepot(c, doc)

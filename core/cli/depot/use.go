@@ -30,25 +30,27 @@ func useCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "use",
 		Args:    "URL|s3://BUCKET[/PREFIX]",
-		Summary: "test a depot and choose it for this computer or your team",
-		Help: `fleet makes room in the depot, stores a small object and reads it back. If that works, all later
-orders from this computer upload their output there. The test cannot tell whether your machines
-reach the depot.
+		Summary: "test a depot and select it for this workstation or your team",
+		Help: `fleet allocates space in the depot, stores a small object and reads it back. If that works, all
+later orders from this workstation upload their output there. The test does not check whether
+your machines can reach the depot.
 
-The built-in depot needs --pin, and must know your login key. For a bucket, fleet reads
-AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile, at each command. It does not
-store them, and machines never get the secret key. fleet finds out whether the bucket takes
-POST policies or only presigned PUT. Only a lifecycle rule removes old output, and it must not
-cover the team's releases in PREFIX-kept/. fleet reads the bucket's rules, and prints the right
-one if they differ.`,
+The built-in depot requires --pin, and must know your login key. For a bucket, every command
+reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile. fleet does not store
+these credentials, and machines never receive the secret key. fleet detects whether the bucket
+supports POST policies or only presigned PUT.
+
+In a bucket, old output is removed only by a lifecycle rule, which must not cover the team's
+releases in PREFIX-kept/. fleet checks the bucket's rules and prints the correct rule if they
+differ.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.url},
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
-			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: AWS_ENDPOINT_URL, that of the profile, or AWS)"),
-			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, that of the profile, or us-east-1)"),
-			command.Bool(&opts.forMeetings, "for-meetings", "use this built-in depot only for meetings, beside a bucket, on this computer"),
+			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: AWS_ENDPOINT_URL, the profile's endpoint, or AWS)"),
+			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, the profile's region, or us-east-1)"),
+			command.Bool(&opts.forMeetings, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -77,11 +79,11 @@ func (opts *useOptions) bucket(name string, getenv func(string) string) (place d
 	place.Region = cmp.Or(opts.region, s3.Region(getenv))
 	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
 	if !plain {
-		return place, fault.Usagef("the bucket and each part of the prefix can have only letters, digits, '.', '_' and '-'")
+		return place, fault.Usagef("the bucket name and each part of the prefix may contain only letters, digits, '.', '_' and '-'")
 	}
 	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, s3.Endpoint(getenv), "https://s3.amazonaws.com")); err != nil {
 		if opts.endpoint == "" {
-			return place, fault.Usagef("cannot use the endpoint of AWS_ENDPOINT_URL or the AWS profile: %w", err).WithHint("name another one with --endpoint")
+			return place, fault.Usagef("cannot use the endpoint from AWS_ENDPOINT_URL or the AWS profile: %w", err).WithHint("specify another endpoint with --endpoint")
 		}
 		return place, fault.Usagef("cannot use --endpoint: %w", err)
 	}
@@ -175,7 +177,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 		return err
 	}
 	if writer.Put(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, data) == nil {
-		return errors.New("the depot does not confine a machine to its own objects")
+		return errors.New("the depot does not restrict a machine to its own objects")
 	}
 	if data, err = d.Get(ctx, object); err != nil {
 		return err

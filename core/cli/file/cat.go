@@ -22,7 +22,7 @@ func catCommand(via reach.Reach) *command.Command {
 		Name:    "cat",
 		Args:    "MACHINE:PATH",
 		Summary: "print a file",
-		Help:    "After a lost connection, fleet connects again and continues. It fails if the file changes while it is read. Of a log that only grows, fleet prints what was there at the start.",
+		Help:    "If the connection drops, fleet reconnects and continues. It fails if the file changes while it is being read. For a log that is only appended to, fleet prints the content that existed at the start.",
 		Min:     1, Max: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.Flags{

@@ -41,27 +41,28 @@ func cpCommand(via reach.Reach) *command.Command {
 		Name:    "cp",
 		Args:    "SRC… DST",
 		Summary: "copy files to, from and between machines",
-		Help: `SRC and DST are MACHINE:PATH or a local path. At least one must be on a machine. On a
-machine, a relative path starts in the account's home directory, and MACHINE: is that
-directory. Write ./ before a local path that has a colon before the first slash.
+		Help: `SRC and DST are MACHINE:PATH or a local path. At least one must be on a machine. On a machine,
+relative paths start in the account's home directory, and MACHINE: alone means that directory.
+Prefix a local path with ./ if it contains a colon before the first slash.
 
-If DST is a directory, the copy goes into it under the last name of SRC. Otherwise DST is
-the name of the copy. If SRC ends with /., the contents of the directory are copied.
-Several sources need an existing directory as DST.
+If DST is a directory, the copy is placed in it under SRC's base name. Otherwise DST is the name
+of the copy. If SRC ends with /., fleet copies the directory's contents. With several sources,
+DST must be an existing directory.
 
 DST can name several machines. With a selector or --all, it is :PATH:
 
   fleet cp app.conf 'web-[1-3],db:app.conf'
   fleet cp -l env=prod app.conf :app.conf
 
-New files and directories get the times of SRC, and its permissions without setuid, setgid
-and sticky bits. An overwritten file keeps its mode, owner and attributes. With -r, fleet
-copies symbolic links as links. It reports FIFOs, sockets and devices and leaves them out. A
-file appears whole or not at all, except with --in-place. Of a log that grows, fleet copies
-what was there at the start.
+New files and directories get SRC's timestamps and permissions, without the setuid, setgid and
+sticky bits. An overwritten file keeps its mode, owner and attributes. With -r, fleet copies
+symbolic links as links. It reports and skips FIFOs, sockets and devices. Each file is written
+atomically, except with --in-place. For a growing log, fleet copies the content that existed at
+the start.
 
-If the connection is lost, fleet connects again and continues. After an interruption or a
-failure, the same command finishes the copy in the same place, and skips what has arrived.`,
+If the connection drops, fleet reconnects and continues. After an interruption or a failure, run
+the same command again to resume the copy in the same place, skipping what was already
+transferred.`,
 		Min: 2, Max: -1,
 		Flags: command.JSONFlags(true).With(
 			opts.workspace.Flag(),
@@ -166,7 +167,7 @@ func (cp *copier) copyInTime(ctx context.Context) (*wire.Copy, error) {
 		return summary, err
 	}
 	return nil, fault.New(fault.NotYet, "timed_out", "the copy did not finish within %s (--timeout)", cp.opts.timeout).
-		WithHint("run the same command again to continue it")
+		WithHint("run the same command again to resume the copy")
 }
 
 // copyAll copies all sources and returns a summary. The summary is nil if the whole copy failed.

@@ -79,7 +79,7 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyPla
 func selectedDestination(sourceWords []string, dst copyPlace) (copyPlace, error) {
 	for _, word := range sourceWords {
 		if strings.HasPrefix(word, ":") {
-			return dst, fault.Usagef("cannot copy from %q: a selector chooses only the machines to copy to", word).
+			return dst, fault.Usagef("cannot copy from %q: a selector can choose only destination machines", word).
 				WithHint("name one machine as the source: %s", command.Quote("MACHINE"+word))
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // maxListed limits how many directories a search reads.
 const maxListed = 32
 
-var errRemains = errors.New("the destination has remains of the copy")
+var errRemains = errors.New("the destination contains a partial copy")
 
 // isReplaced reports whether the destination has lost all that a copy wrote there at the given time. It judges by the
 // first maxListed directories, and returns false if it cannot read one.

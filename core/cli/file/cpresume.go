@@ -88,11 +88,11 @@ func (m *copyMarks) apply(ctx context.Context, t *transfer) {
 		hasOldTimes := reachedEnd || !t.inPlace // a file that is written in place gets its time last
 		if info, err := os.Stat(string(t.mark)); err == nil && hasOldTimes && t.dst.isReplaced(ctx, info.ModTime(), reachedEnd) {
 			t.resumes = false
-			t.note(fmt.Sprintf("%s was replaced after the unfinished copy, so this is a new copy into it", t.dst.word))
+			t.note(fmt.Sprintf("%s was replaced after the unfinished copy; starting a new copy into it", t.dst.word))
 			return
 		}
 		t.dst.placement = placement
-		t.note(fmt.Sprintf("continuing the unfinished copy of %s as %s", t.src.word, t.dst.word))
+		t.note(fmt.Sprintf("resuming the unfinished copy of %s as %s", t.src.word, t.dst.word))
 	}
 }
 

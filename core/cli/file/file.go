@@ -18,10 +18,9 @@ import (
 func fileCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "file",
-		Summary: "read and write the files of a machine",
-		Help: "A relative path starts in the account's home directory, as does a path that begins with ~/. With -w, a relative path starts in the workspace. " +
-			"A file is written completely or not at " +
-			"all: after an interruption or on a full disk, it keeps its old content.",
+		Summary: "read and write files on a machine",
+		Help: "Relative paths, and paths that begin with ~/, start in the account's home directory. With -w, relative paths start in " +
+			"the workspace. Files are written atomically: after an interruption or on a full disk, a file keeps its old content.",
 		Sub: []*command.Command{
 			lsCommand(via),
 			catCommand(via),

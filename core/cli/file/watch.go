@@ -28,27 +28,26 @@ func watchCommand(via reach.Reach) *command.Command {
 		Summary: "watch a directory or a file, and print its changes",
 		Help: `fleet prints a line for each change: created, modified, written (a file that was open for
 writing was closed), attributes, removed, or renamed. It prints changes in order, and misses
-none after it prints "ready" on standard error. When you read a line, the file may have changed
-again. --json means the same as --jsonl, because a watch does not end.
+none after it prints "ready" on standard error. By the time you read a line, the file may have
+changed again. --json is the same as --jsonl, because a watch runs indefinitely.
 
-A line with overflow means that changes were lost, because there were too many or because the
-connection was lost for too long. After the next "ready", read all files again. With
---initial, fleet first prints each existing file as exists, and does so again after an
-overflow.
+An overflow line means that changes were lost, because there were too many or the connection was
+down for too long. After the next "ready", read all files again. With --initial, fleet first
+prints an exists line for each existing file, and does so again after an overflow.
 
-After a lost connection, fleet connects again. The agent keeps the changes for two minutes.
---from continues after an event, which --jsonl prints with its token.
+If the connection drops, fleet reconnects. The agent buffers changes for two minutes. --from
+resumes after a given event; --jsonl prints each event's token.
 
-Each directory uses one of the watches of the account (fs.inotify.max_user_watches). The
-kernel does not report changes through a memory mapping, or changes that another computer
-makes on a shared file system.`,
+Each directory uses one of the account's inotify watches (fs.inotify.max_user_watches). The
+kernel does not report changes made through a memory mapping, or by another host on a shared
+file system.`,
 		Min: 1, Max: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.Flags{
 			command.Bool(new(bool), "jsonl", "print JSON Lines, one for each change").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.initial, "initial", "first print the existing files"),
 			command.Bool(&opts.shallow, "shallow", "do not watch subdirectories"),
-			command.String(&opts.from, "from", "", "continue after the event with this `TOKEN`"),
+			command.String(&opts.from, "from", "", "resume after the event with this `TOKEN`"),
 			opts.path.workspace.Flag(),
 		},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWatch(ctx, c, via, opts) }),

@@ -29,9 +29,10 @@ func writeCommand(via reach.Reach) *command.Command {
 		Name:    "write",
 		Args:    "MACHINE:PATH",
 		Summary: "write standard input to a file",
-		Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, its target is written. " +
-			"With --on-conflict merge-json, the input's top-level JSON keys are added to the file; a key that already exists gets the new value. If the input or the file " +
-			"is not a JSON object, nothing changes. A new file of merge-json is private. Missing directories are created, and are private if the file is.",
+		Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, fleet writes to its target. With " +
+			"--on-conflict merge-json, the input's top-level JSON keys are added to the file, replacing any existing values. If " +
+			"either the input or the file is not a JSON object, nothing changes. A file created by merge-json is private. Missing " +
+			"directories are created, and are private if the file is.",
 		Min: 1, Max: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.JSONFlags(false).With(
@@ -56,7 +57,7 @@ func (opts *writeOptions) check(c *command.Call) error {
 		return err
 	}
 	if opts.inPlace && opts.onConflict != wire.ConflictReplace {
-		return fault.Usagef("--in-place and --on-conflict %s exclude each other", opts.onConflict)
+		return fault.Usagef("cannot use --in-place with --on-conflict %s", opts.onConflict)
 	}
 	if opts.modeSet {
 		mode, err := strconv.ParseUint(opts.mode, 8, 16)
@@ -82,7 +83,7 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 	}
 	info, err := agent.Write(ctx, path, put, c.Input())
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
-		err = f.WithSteps(remedy.Fix("an older agent creates no directories; to update it", "update", agent.One.Label()))
+		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.One.Label()))
 	}
 	return c.Show(agent.One.About(info), err, nil)
 }

@@ -24,9 +24,10 @@ func Codes() (all []Code) {
 func CodeTopic() command.Topic {
 	return command.Topic{
 		Name:    "code",
-		Summary: "what the code of an error, blocker or order means",
-		Text: `fleet help code CODE says what a code means, and what to do. fleet help code lists all codes. A code
-never changes, but its message can. A code with a dot, such as acme.licence, comes from a vendor's plugin.`,
+		Summary: "what an error, blocker or order code means",
+		Text: `fleet help code CODE explains a code and what to do about it. fleet help code lists all codes.
+Codes never change, but their messages can. A code that contains a dot, such as acme.licence,
+comes from a vendor's plugin.`,
 		Index: func() [][2]string { return index(codeTable) },
 		Entry: explainCode,
 	}

@@ -49,9 +49,10 @@ func SchemaTopic() command.Topic {
 	return command.Topic{
 		Name:    "schema",
 		Summary: "the JSON Schema of each document",
-		Text: `fleet help schema NAME prints the JSON Schema of a document, and fleet help schema lists all names. NAME
-is the document's field "schema", such as fleet.machine/v1, or only its middle, such as machine. Later versions add fields, but
-rename none and change no type. With --jsonl, a list prints each item of its document on a line.`,
+		Text: `fleet help schema NAME prints a document's JSON Schema, and fleet help schema lists all names.
+NAME is the value of the document's "schema" field, such as fleet.machine/v1, or just the middle
+part, such as machine. Later versions may add fields, but never rename a field or change its
+type. With --jsonl, list commands print one item per line.`,
 		Index: func() [][2]string { return index(schemaTable) },
 		Entry: jsonSchema,
 	}

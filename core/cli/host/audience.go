@@ -20,15 +20,15 @@ func audienceCommand(b installenv.Build) *command.Command {
 		Name:    "audience",
 		Group:   command.Advanced,
 		Args:    "MACHINE ADDRESS",
-		Summary: "record the address at which a machine accepts orders",
-		Help: `fleet needs this address to submit orders. It learns the address by itself when it connects to
-the machine over SSH. For a machine that SSH does not reach, run agentd id --audience there,
-and pass the text that it prints as ADDRESS. MACHINE must be an exact ID or name. fleet then
-forgets the machine's signing key, and learns it again from the next order or SSH connection.
+		Summary: "record a machine's encryption key for orders",
+		Help: `fleet needs a machine's encryption key to submit orders, and learns it automatically when it
+connects over SSH. If SSH cannot reach the machine, run agentd id --audience there and pass the
+output as ADDRESS. MACHINE must be an exact ID or name. fleet then forgets the machine's signing
+key, and learns it again from the next order or SSH connection.
 
-A machine that has lost its journal of orders has a new address. fleet show MACHINE then prints
-this command with an ADDRESS that begins with renewed-. fleet verifies that value with the old
-address and the signing key, so nobody has to go to the machine.`,
+A machine that loses its order journal gets a new encryption key. fleet show MACHINE then prints
+this command with an ADDRESS that begins with renewed-. fleet verifies that value against the
+old encryption key and the signing key, so you do not need access to the machine.`,
 		Min: 2,
 		Max: 2,
 		Run: factory.Run(installenv.With(b, runAudience)),
@@ -86,8 +86,8 @@ func renewedAddress(p *localstate.Plane, m wire.Machine, announcement string) (o
 	}
 	old, err := order.ParseAddress(known.Value)
 	if err != nil {
-		return old, fault.New(fault.Refused, "no_address", "cannot verify VALUE: this computer has no earlier address of the machine").
-			WithHint("run the command on a computer that has sent orders to the machine, or use the output of agentd id --audience")
+		return old, fault.New(fault.Refused, "no_address", "cannot verify ADDRESS: this workstation does not have the machine's previous encryption key").
+			WithHint("run the command on a workstation that has sent orders to the machine, or use the output of agentd id --audience")
 	}
 	next, err := old.Renewed(announcement)
 	if err != nil {
@@ -98,8 +98,8 @@ func renewedAddress(p *localstate.Plane, m wire.Machine, announcement string) (o
 		return next, err
 	}
 	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.SignedIn(b.Detail, key, m.ID) }) {
-		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: the machine has not signed it").
-			WithHint("the plane may be compromised, or the machine has lost its signing key too; use the output of agentd id --audience")
+		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: it is not signed by the machine").
+			WithHint("the plane may be compromised, or the machine also lost its signing key; use the output of agentd id --audience")
 	}
 	return next, nil
 }

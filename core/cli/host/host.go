@@ -10,7 +10,7 @@ import (
 func hostCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "host",
-		Summary: "manage links: the SSH destinations of machines, kept on this computer",
+		Summary: "manage links: the machines' SSH destinations, stored on this workstation",
 		Sub:     []*command.Command{linkCommand(b), audienceCommand(b), lsCommand(), unlinkCommand(), exportCommand(), importCommand()},
 	}
 }

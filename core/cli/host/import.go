@@ -30,8 +30,8 @@ func importCommand() *command.Command {
 	return command.WithDone(&command.Command{
 		Name:       "import",
 		Args:       "[FILE|-]",
-		Summary:    "add the links of an exported document; existing links stay",
-		Help:       "Import links only from people you trust, because the SSH options in a link can run programs. The document contains no host keys; pin them with fleet trust.",
+		Summary:    "import links from an exported document, keeping existing links",
+		Help:       "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
 		Max:        1,
 		Positional: []*string{&opts.file},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
@@ -64,7 +64,7 @@ func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
 	if err := plane.Links().SaveAll(ctx, added); err != nil {
 		return err
 	}
-	c.Notef("%d links imported, %d existed already", len(added), existed)
+	c.Notef("%d links imported, %d already existed", len(added), existed)
 	return nil
 }
 
@@ -83,7 +83,7 @@ func newLinks(c *command.Call, existing, given []localstate.Link) (added []local
 		case linked[l.Machine]:
 			existed++
 		case taken && l.DataDir != "":
-			c.Notef("%s is not imported: its directory at %s is linked to the machine %s", phrase.MachineName(l.Name, l.Machine), l.Host, holder)
+			c.Notef("skipped %s: its directory on %s is already linked to machine %s", phrase.MachineName(l.Name, l.Machine), l.Host, holder)
 		default:
 			holders[l.Installation()] = l.Machine
 			added = append(added, l)

@@ -28,18 +28,18 @@ func linkCommand(b installenv.Build) *command.Command {
 		Name:    "link",
 		Args:    "MACHINE HOST",
 		Summary: "record the SSH destination of a machine",
-		Help: `fleet connects to HOST and writes the link only if three facts agree: the account that
-SSH authenticated, the pinned host key, and the plane's record for the agent there.
+		Help: `fleet connects to HOST and saves the link only if three things match: the account that SSH
+authenticated, the pinned host key, and the plane's record of the agent on that host.
 
-With --sudo, the account is root, which sudo must grant. A machine that is linked through sudo
-stays so, unless HOST logs in as root.
+With --sudo, the account is root, and sudo must allow it. A machine that is linked through sudo
+keeps using sudo, unless HOST logs in as root.
 
-In a team, the link replaces the team's, unless --local is given.`,
+In a team, the new link replaces the team's link, unless you pass --local.`,
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
-			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
+			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "do not save the link in the team's directory")),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }

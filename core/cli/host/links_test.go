@@ -53,7 +53,7 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].Last != "" {
 		t.Error(links)
 	}
-	if _, errOut, _ := b.RunWithInput(doc, "host", "import"); !strings.Contains(errOut, "0 links imported, 1 existed already") {
+	if _, errOut, _ := b.RunWithInput(doc, "host", "import"); !strings.Contains(errOut, "0 links imported, 1 already existed") {
 		t.Error(errOut)
 	}
 	for _, bad := range []string{"", "{}", doc + doc, strings.ReplaceAll(doc, "dana@web", "-oProxyCommand=x"), strings.ReplaceAll(doc, clitest.IDWeb, "m_x")} {
@@ -100,7 +100,7 @@ func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, errOut, exit := p.Run("host", "import", file)
-	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 || links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is not imported") {
+	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 || links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {
 		t.Error(exit, errOut, links)
 	}
 }

@@ -23,12 +23,12 @@ func sshConfigCommand() *command.Command {
 		Name:    "ssh-config",
 		Args:    "HOST",
 		Summary: "show the SSH configuration for a host",
-		Help: `fleet asks your OpenSSH for the configuration (ssh -G), and expands the tokens, variables and
-~ in it, as ssh does when it connects. With --json, each keyword is a field. Keywords that can
-have several values are lists.
+		Help: `fleet reads the configuration from your OpenSSH client (ssh -G) and expands tokens, variables
+and ~ as ssh does when it connects. With --json, each keyword is a field. Keywords that can have
+several values are lists.
 
-The command does not connect, and writes no files of OpenSSH. With -v, it lists the settings
-that fleet ignores on standard error. The transport is not part of this configuration;
+The command does not connect to the host or write any OpenSSH files. With -v, it lists the
+settings that fleet ignores on standard error. The transport is not part of this configuration;
 fleet test -v shows it.`,
 		Flags: command.JSONFlags(false).With(cmdflags.SSHFlags(&opts.ssh).With(
 			command.String(&opts.ssh.User, "l", "", "log in as `USER`"),

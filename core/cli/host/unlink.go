@@ -20,7 +20,7 @@ func unlinkCommand() *command.Command {
 		Name:       "unlink",
 		Args:       "MACHINE",
 		Summary:    "remove a link",
-		Help:       "This concerns only your computer. A link of your team returns with the next change of the team's directory.",
+		Help:       "This affects only your workstation. A link shared by your team comes back with the next change to the team's directory.",
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.machine},

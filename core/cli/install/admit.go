@@ -44,30 +44,31 @@ func admitCommand(b installenv.Build) *command.Command {
 		Name:    "admit",
 		Args:    "NAME…",
 		Summary: "admit machines in advance, and write one private file for each",
-		Help: `fleet writes DIR/NAME.admission for each name. NAME can have ranges, such as 'kiosk-[1-50]'. On
-the machine, sh fleet-join.sh --admission FILE joins without a code. With --at-boot, it keeps
-trying, and a disk image also finds the file on its boot partition. A file works once, and only
-until it expires. Until then it is a secret: its holder can become that machine.
+		Help: `fleet writes DIR/NAME.admission for each name. NAME can contain ranges, such as 'kiosk-[1-50]'.
+On the machine, run sh fleet-join.sh --admission FILE to join without a code. With --at-boot,
+the machine keeps retrying, and a disk image also looks for the file on its boot partition. Each
+file works once, until it expires. Keep it secret until then: anyone who has it can join as that
+machine.
 
-The machines belong to you, and accept orders that your login key signs. In a team, every member
-can give them orders once you have pushed the team's directory, also before they have joined.
-Without a team, or in one that is not upgraded, give the first order from this computer.
+The machines belong to you and accept orders signed with your login key. In a team, every member
+can send them orders once you have pushed the team's directory, even before they join. Without a
+team, or in a team that has not been upgraded, send the first order from this workstation.
 
 ` + replaceHelp + `
 
 ` + releasecmd.CatchUpHelp + `
 
-fleet ls shows unused admissions, and fleet delete withdraws one. A program named fleet-admit on
+fleet ls shows unused admissions, and fleet delete revokes one. A program named fleet-admit on
 your PATH replaces this command.`,
 		Min:         1,
 		Max:         -1,
 		Replaceable: true,
 		Flags: command.JSONFlags(false).With(
 			opts.identity.labelFlag(),
-			command.String(&opts.out, "out", "", "`DIR` for the files; required"),
+			command.String(&opts.out, "out", "", "`DIR` to write the files to; required"),
 			command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
-			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are admitted already, so that the command can run again"),
-			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
+			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are already admitted, so that the command is safe to rerun"),
+			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
 		).With(opts.catchUp.Flags()...),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
@@ -98,7 +99,7 @@ func (opts *admitOptions) check(names []string) error {
 		return fault.Usagef("--out DIR is required")
 	}
 	if opts.expires < time.Second || opts.expires > wire.MaxAdmissionLife {
-		return fault.Usagef("--expires must be from 1 second to 90 days")
+		return fault.Usagef("--expires must be between 1 second and 90 days")
 	}
 	for i, name := range names {
 		if wire.CheckName(name) != nil {
@@ -126,8 +127,8 @@ func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Adm
 			return nil, err
 		}
 		if err == nil && m.Admission != nil && m.Admission.Expired {
-			return nil, fault.New(fault.Refused, "not_joined", "the admission of %s expired before the machine joined", name).
-				WithHint("withdraw it, and then run this command again: %s && %s", command.Quote("fleet", "delete", m.ID), command.Quote("rm", "-f", opts.file(name)))
+			return nil, fault.New(fault.Refused, "not_joined", "the admission for %s expired before the machine joined", name).
+				WithHint("revoke it, then run this command again: %s && %s", command.Quote("fleet", "delete", m.ID), command.Quote("rm", "-f", opts.file(name)))
 		}
 		_, noFile := os.Lstat(opts.file(name))
 		if err == nil && (!opts.replace || noFile == nil) {
@@ -137,7 +138,7 @@ func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Adm
 		}
 	}
 	if len(skipped) > 0 {
-		plane.Call.Notef("left out, because they are admitted already: %s", fanout.Counted(skipped))
+		plane.Call.Notef("skipped machines that are already admitted: %s", fanout.Counted(skipped))
 	}
 	return left, opts.checkFiles(left)
 }
@@ -148,7 +149,7 @@ func (opts *admitOptions) checkFiles(names []string) error {
 		_, err := os.Lstat(opts.file(name))
 		if err == nil {
 			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).
-				WithHint("remove the file, or choose another directory with --out; --skip-existing leaves out admitted machines")
+				WithHint("remove the file, or choose another directory with --out; --skip-existing skips machines that are already admitted")
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return fault.Usagef("--out: %s", err)
@@ -170,7 +171,7 @@ func expandNames(words []string) (names []string, err error) {
 			return nil, fault.Usagef("%q: %s", word, wire.ErrName)
 		}
 		if names = append(names, more...); len(names) > maxAdmissions {
-			return nil, fault.Usagef("one command admits at most %d machines", maxAdmissions)
+			return nil, fault.Usagef("cannot admit more than %d machines at a time", maxAdmissions)
 		}
 	}
 	return names, nil
@@ -208,7 +209,7 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		}
 	}
 	if err := os.MkdirAll(opts.out, 0o700); err != nil {
-		return fmt.Errorf("cannot create the directory for the admissions: %w", err)
+		return fmt.Errorf("cannot create the directory for the admission files: %w", err)
 	}
 	doc := admissionsDoc{Schema: schemaAdmissions}
 	doc.Admissions, err = opts.admitAll(ctx, plane, newcomers)
@@ -221,7 +222,7 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		return install.ExplainToken(ctx, client.Whoami, err)
 	}
 	return c.Show(doc, nil, func() error {
-		c.Notef("Each file is a secret, and works once until %s.", doc.Admissions[0].ExpiresAt.Local().Format(time.DateTime))
+		c.Notef("Keep the files secret. Each works once and expires at %s.", doc.Admissions[0].ExpiresAt.Local().Format(time.DateTime))
 		first := doc.Admissions[0]
 		c.Notef("Copy each file to its machine. On %s, run: %s", first.Name, command.Quote("sh", "fleet-join.sh", "--admission", filepath.Base(first.File)))
 		return nil
@@ -238,7 +239,7 @@ func (opts *admitOptions) admitAll(ctx context.Context, plane keyring.Admitter, 
 			return did.Machine, err
 		})
 		if err != nil && len(done) > 0 {
-			c.Notef("admitted %d of %d machines; repeat the command with the names from %s on, or with --skip-existing", len(done), len(newcomers), n.name)
+			c.Notef("admitted %d of %d machines; rerun the command starting at %s, or with --skip-existing", len(done), len(newcomers), n.name)
 		}
 		if err != nil {
 			return done, err
@@ -291,7 +292,7 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	if err := opts.store(p, &file, opener, n.labels); err != nil {
 		_, deleteErr := plane.Delete(ctx, file.Machine)
 		if deleteErr != nil {
-			return admissionDoc{}, fault.Of(err).WithHint("the admission is useless without its file; to withdraw it, run: fleet delete %s", file.Machine)
+			return admissionDoc{}, fault.Of(err).WithHint("the admission cannot be used without its file; to revoke it, run: fleet delete %s", file.Machine)
 		}
 		return admissionDoc{}, errors.Join(err, p.Machines().Forget(ctx, file.Machine))
 	}
@@ -318,7 +319,7 @@ func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opene
 		return err
 	}
 	if err := durable.CreateFile(opts.file(file.Name), content, 0o600); err != nil {
-		return fmt.Errorf("cannot write the admission: %w", err)
+		return fmt.Errorf("cannot write the admission file: %w", err)
 	}
 	return nil
 }
@@ -343,7 +344,7 @@ func addOneTimeKeys(p *localstate.Plane, file *join.Admission) (err error) {
 func loginPublicKey(p *localstate.Plane) (string, error) {
 	key := p.Login().PublicKey()
 	if key == "" {
-		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "this computer has not stored your public login key").WithHint("fleet login %s", command.Quote(p.URL()))
+		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "your public login key is not stored on this workstation").WithHint("fleet login %s", command.Quote(p.URL()))
 	}
 	return key, nil
 }

@@ -105,10 +105,10 @@ func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 func TestApproveRefusesUnclearCommandLines(t *testing.T) {
 	p := newJoinPlane(t)
 	p.fleet(2, "CODE is missing", "approve")
-	p.fleet(2, "exclude each other", "approve", "--waiting", "--from", "devices.csv")
+	p.fleet(2, "use only one of CODE, --from and --waiting", "approve", "--waiting", "--from", "devices.csv")
 	p.fleet(2, "--name needs a CODE", "approve", "--from", "devices.csv", "--name", "box")
 	p.fleet(2, "--replace needs", "approve", "ABCD-EFGH", "--replace")
 	p.fleet(2, "cannot read --from", "approve", "--from", filepath.Join(p.home, "missing.csv"))
 	p.fleet(5, "needs a team", "approve", "--waiting")
-	p.fleet(2, "would ask again", "deny", "ABCD-EFGH-ABCD-EFGH-AB")
+	p.fleet(2, "would request approval again", "deny", "ABCD-EFGH-ABCD-EFGH-AB")
 }

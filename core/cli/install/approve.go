@@ -35,21 +35,23 @@ func approveCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "approve",
 		Args:    "[CODE]",
-		Summary: "admit the machine that shows CODE, or the copies of a disk image",
-		Help: `agentd enroll shows the code on the machine. fleet first shows what the machine reports
-about itself. Nothing proves that report, so compare it with the machine that you
+		Summary: "admit the machine that shows CODE, or copies of a disk image",
+		Help: `agentd enroll shows the code on the machine. Before admitting it, fleet shows what the machine
+reports about itself. This report is not verified, so check that it matches the machine you
 expect. The machine will belong to you. Without a terminal, --yes is required.
 
-If the machine shows a long code, enter all of it. fleet sends the plane only the first
-eight characters. With the rest, it learns the machine's address for orders and makes
-your login key a signer, so that fleet run works at once.
+If the machine shows a long code, enter all of it. fleet sends only the first eight characters
+to the plane. It uses the rest to learn the machine's encryption key and to make your login key
+a signer, so that fleet run works immediately.
 
-The copies of a disk image (fleet image build) ask with their serial numbers.
---waiting lists them, with their codes. --from admits those that wait now and that a CSV
-file has. Its columns are serial, name and label.KEY. It holds a number that two machines
-claim, or that a machine of the team has; the exit code is then 9. If none waits, it is 8.
-A serial number proves nothing, so the machines get the label unconfirmed=serial, and no
-entry of --each, unless you give --with-each.
+Copies of a disk image (fleet image build) request approval with their serial numbers. --waiting
+lists them with their codes. --from admits the waiting copies that are listed in a CSV file with
+the columns serial, name and label.KEY. If two machines claim the same serial number, or a
+machine in the team already has it, fleet holds the request and exits with code 9. If none of
+the copies is waiting, it exits with code 8.
+
+A serial number does not prove a machine's identity, so these machines get the label
+unconfirmed=serial, and receive no per-machine files from --each unless you pass --with-each.
 
 ` + replaceHelp + `
 
@@ -57,9 +59,9 @@ entry of --each, unless you give --with-each.
 		Max:        1,
 		Positional: []*string{&opts.code},
 		Flags: command.ListFlags().With(opts.identity.flags()...).With(
-			command.Bool(&opts.waiting, "waiting", "list the copies of images that wait for approval"),
-			command.String(&opts.from, "from", "", "admit the waiting copies whose serial numbers the CSV `FILE` has"),
-			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
+			command.Bool(&opts.waiting, "waiting", "list the image copies that are waiting for approval"),
+			command.String(&opts.from, "from", "", "admit the waiting copies whose serial numbers are in the CSV `FILE`"),
+			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
 			command.Bool(&opts.yes, "yes", "approve without a prompt"),
 		).With(opts.catchUp.Flags()...),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -70,9 +72,9 @@ func (opts *approveOptions) check() error {
 	name := opts.identity.name
 	switch {
 	case opts.code == "" && opts.from == "" && !opts.waiting:
-		return fault.Usagef("CODE is missing").WithHint("for the copies of a disk image: fleet approve --waiting")
+		return fault.Usagef("CODE is missing").WithHint("for copies of a disk image, run: fleet approve --waiting")
 	case opts.code != "" && opts.from != "", opts.waiting && opts.code+opts.from != "":
-		return fault.Usagef("CODE, --from and --waiting exclude each other")
+		return fault.Usagef("use only one of CODE, --from and --waiting")
 	case opts.code == "" && name != "":
 		return fault.Usagef("--name needs a CODE")
 	case opts.replace && name == "":
@@ -190,7 +192,7 @@ func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.E
 func parseCode(typed string) (join.Code, error) {
 	code, ok := join.ParseCode(typed)
 	if !ok {
-		return code, fault.Usagef("CODE is not a code: a short code has %d letters and digits, such as ABCD-EFGH, and a long code has %d", wire.CodeLength, join.LongCodeLength)
+		return code, fault.Usagef("invalid CODE: a short code has %d letters and digits, such as ABCD-EFGH, and a long code has %d", wire.CodeLength, join.LongCodeLength)
 	}
 	return code, nil
 }
@@ -203,7 +205,7 @@ func describeReport(r wire.EnrollReport) string {
 // showWaiting prints what a machine reports about itself, and warns that the report is unverified.
 func showWaiting(c *command.Call, w wire.Enrollment) {
 	r := w.Report
-	c.Notef("The machine with the code %s waits for approval. It reports the following about itself, and none of it is verified:", w.Code)
+	c.Notef("The machine with code %s is waiting for approval. It reports the following about itself, none of which is verified:", w.Code)
 	for _, l := range [][2]string{{"host", r.Host}, {"account", r.Account}, {"platform", r.OS + "/" + r.Arch}, {"agent", r.Version}, {"scope", r.Scope}} {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}
@@ -214,7 +216,7 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 const firstCheckWait = 2 * time.Minute
 
 func awaitFirstCheck(ctx context.Context, plane keyring.Admitter, m wire.Machine) {
-	plane.Call.Notef("waiting for the first check of %s, to send its releases", m.Name)
+	plane.Call.Notef("waiting for %s to check in before sending its releases", m.Name)
 	ctx, cancel := context.WithTimeout(ctx, firstCheckWait)
 	defer cancel()
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {
@@ -222,5 +224,5 @@ func awaitFirstCheck(ctx context.Context, plane keyring.Admitter, m wire.Machine
 			return
 		}
 	}
-	plane.Call.Notef("%s has not checked in yet; when it has, run: fleet release sync", m.Name)
+	plane.Call.Notef("%s has not checked in yet; once it does, run: fleet release sync", m.Name)
 }

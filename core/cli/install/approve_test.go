@@ -127,7 +127,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		exit := cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, installenv.Build{Version: "1"})
 		return out.String(), errOut.String(), exit
 	}
-	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") || !strings.Contains(errOut, "none of it is verified") || strings.Contains(errOut, "\x1b") || touched != nil {
+	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") || !strings.Contains(errOut, "none of which is verified") || strings.Contains(errOut, "\x1b") || touched != nil {
 		t.Fatal(exit, errOut)
 	}
 	out, errOut, exit := run("approve", "abcd-efgh", "--yes")

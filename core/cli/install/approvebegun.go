@@ -48,8 +48,8 @@ func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval)
 	if err != nil || !slices.ContainsFunc(list.Machines, isCopy) {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "an interrupted approval has admitted it as %s (%s); first repeat that with the same arguments",
-		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).WithHint("then correct it with fleet rename and fleet label")
+	return fault.New(fault.Refused, wire.CodeConflict, "an interrupted approval already admitted this machine as %s (%s); finish it by rerunning it with the same arguments",
+		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).WithHint("you can then change the name and labels with fleet rename and fleet label")
 }
 
 // isStuck reports whether an error refuses to continue the copy's approval. That must not stop the other copies.

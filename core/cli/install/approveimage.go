@@ -113,18 +113,18 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 	code := requestCode(a.code)
 	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
 	if i < 0 {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "no copy of an image waits with this code").WithHint("fleet approve --waiting")
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no image copy is waiting with this code").WithHint("fleet approve --waiting")
 	}
 	one := waiting.copies[i]
 	name := cmp.Or(a.identity.name, one.Serial)
 	switch {
 	case one.retired:
-		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the image %s, which is retired", one.image).
-			WithHint("give it a new image, or put a file from fleet admit on its boot partition")
+		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the retired image %s", one.image).
+			WithHint("flash it with a new image, or put a file from fleet admit on its boot partition")
 	case name == "" || checkNaming(name, nil) != nil:
-		return fault.Usagef("--name is required, because the machine's serial number cannot be a name")
+		return fault.Usagef("--name is required, because the machine's serial number is not a valid name")
 	case one.obstacle != "" && one.Serial != "":
-		a.plane.Call.Notef("warning: %s; take the code only from the machine's own screen or log", one.obstacle)
+		a.plane.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.obstacle)
 	}
 	return a.choose(ctx, one, name, nil)
 }
@@ -170,7 +170,7 @@ func (a *approval) noteUnlisted(copies []imageCopy) {
 	}
 	for _, one := range copies {
 		if listed := absent[strings.TrimLeft(one.Serial, "0")]; listed != "" && one.Serial != "" {
-			a.plane.Call.Notef("%s waits, but the file has %s; format the column as text, so that it keeps its zeros", one.Serial, listed)
+			a.plane.Call.Notef("%s is waiting, but the file lists %s; format the column as text to keep leading zeros", one.Serial, listed)
 		}
 	}
 	if len(copies) > 0 {
@@ -214,13 +214,13 @@ func (a *approval) confirm(ctx context.Context) error {
 		}
 	}
 	if len(forgetful) > 0 {
-		c.Notef("warning: these machines lose their agent at the next boot, and must then be approved again: %s", phrase.Names(forgetful))
-		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a partition that keeps its changes")
+		c.Notef("warning: these machines will lose their agent at the next boot and must then be approved again: %s", phrase.Names(forgetful))
+		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a persistent partition")
 	}
 	if a.yes || len(a.choices) == 0 {
 		return nil
 	}
-	c.Notef("These machines wait. Anybody who has the image can claim a serial number.")
+	c.Notef("These machines are waiting. Anyone who has the image can claim any serial number.")
 	for _, one := range a.choices {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
@@ -228,7 +228,7 @@ func (a *approval) confirm(ctx context.Context) error {
 		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.Pairs(given))
 	}
 	if !a.catchUp.WithEach {
-		c.Notef("They get no --each or --env-file, unless you trust them and add --with-each.")
+		c.Notef("They will not receive --each files or --env-file. If you trust them, add --with-each.")
 	}
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")
@@ -304,7 +304,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		err = p.Machines().KeepAddress(answer.Machine, localstate.Address{Name: one.name, Value: one.Address.String()})
 	}
 	if err != nil {
-		return "", fault.Of(err).WithHint("the machine is admitted; when this computer can record that, repeat the command")
+		return "", fault.Of(err).WithHint("the machine was admitted; rerun the command once this workstation can save the result")
 	}
 	return answer.Machine, nil
 }
@@ -318,8 +318,8 @@ func isRefusal(err error) bool {
 // checkAdmitted returns an error unless the plane's machine is new, or comes from an interrupted approval of this copy.
 func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) error {
 	if answer.Status != wire.AdmitNew && one.begun == nil {
-		return fault.New(fault.Refused, wire.CodeConflict, "the plane has this installation already, as %q", answer.Machine).
-			WithHint("unless a colleague has just approved it, the image was copied from a machine that had booted")
+		return fault.New(fault.Refused, wire.CodeConflict, "this installation is already registered at the plane as %q", answer.Machine).
+			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
 	}
 	if known, err := p.Machines().Address(answer.Machine); err == nil && one.begun != nil && known.Value == one.Address.String() {
 		return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeAddress, Subject: answer.Machine})
@@ -371,10 +371,10 @@ func (a *approval) report(failure error) error {
 		c.Notef("%s  %s  held: %s", obstacle.Code, obstacle.Serial, obstacle.Blocked)
 	}
 	if len(a.doc.Absent) > 0 {
-		c.Notef("not waiting now: %s", phrase.Names(a.doc.Absent))
+		c.Notef("not currently waiting: %s", phrase.Names(a.doc.Absent))
 	}
 	if err == nil && len(a.doc.Admitted) == 0 {
-		c.Notef("all machines in the file were admitted earlier")
+		c.Notef("all machines in the file are already admitted")
 	}
 	return err
 }
@@ -398,7 +398,7 @@ func (a *approval) leftOver() error {
 		return fault.New(fault.Refused, "held", "%s held", phrase.Count(len(a.doc.Blocked), "request is", "requests are")).
 			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
-		return fault.New(fault.NotYet, "not_waiting", "no machine of the file waits now").WithHint("when the machines are on, run the command again")
+		return fault.New(fault.NotYet, "not_waiting", "none of the machines in the file is waiting for approval").WithHint("power on the machines, then run the command again")
 	}
 	return nil
 }

@@ -26,8 +26,8 @@ func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x
 	}
 	x.address, err = code.OpenAddress(waits.SealedAddress)
 	if err != nil {
-		return x, fault.New(fault.Refused, "code_mismatch", "the characters after %s do not match the machine that waits with this code", wire.ShowCode(code.Short)).
-			WithHint("compare the whole code with the machine's screen; if it is the same, the plane has altered the request")
+		return x, fault.New(fault.Refused, "code_mismatch", "the characters after %s do not match the machine that is waiting with this code", wire.ShowCode(code.Short)).
+			WithHint("compare the whole code with the machine's screen; if it matches, the plane tampered with the request")
 	}
 	key, err := loginPublicKey(p)
 	if err != nil {
@@ -38,8 +38,8 @@ func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x
 }
 
 func longCodeUnsupported(code join.Code) error {
-	return fault.New(fault.Refused, tooold.CodePlane, "the plane does not pass on what a long code needs; it or one of its replicas may be too old").
-		WithHint("approve with the short code, and record the address that the machine then prints: fleet approve %s", wire.ShowCode(code.Short))
+	return fault.New(fault.Refused, tooold.CodePlane, "the plane did not forward the data needed for a long code; it or one of its replicas may be too old").
+		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.ShowCode(code.Short))
 }
 
 // begin records the address of a long code, which the plane drops with the approval.
@@ -76,7 +76,7 @@ func (x exchange) keepAddress(c *command.Call, p *localstate.Plane, machine, nam
 		err = p.Machines().KeepAddress(machine, address)
 	}
 	if err != nil {
-		c.Notef("cannot store the machine's address for orders: %s", err)
+		c.Notef("cannot store the machine's encryption key: %s", err)
 		c.Notef("if %s is the right machine, run: fleet host audience %[1]s %s", command.Quote(machine), address.Value)
 	}
 }

@@ -70,7 +70,7 @@ func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 func TestApproveRefusesWrongSecretPart(t *testing.T) {
 	p := newJoinPlane(t)
 	code := p.waits()
-	p.fleet(2, "is not a code", "approve", code.Reveal()[:20], "--yes")
+	p.fleet(2, "invalid CODE", "approve", code.Reveal()[:20], "--yes")
 	code.Secret = join.NewCode().Secret
 	p.fleet(9, "do not match", "approve", code.Reveal(), "--yes")
 }

@@ -67,7 +67,7 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
 				args = append(args, "--label", k+"="+r.Labels[k])
 			}
-			b.call.Notef("You are not logged in. Somebody who is logged in must approve the machine, and will become its owner.")
+			b.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
 			b.call.Notef("open  %s", a.URL)
 			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
 			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))

@@ -84,11 +84,11 @@ var bareFormula = regexp.MustCompile(`(?m)(^|[,;\t|])=("[^"\n]*")`)
 // parseDevices returns all rows or none. No two rows have the same serial number or name.
 func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 	if bytes.HasPrefix(text, []byte("PK\x03\x04")) {
-		return nil, errors.New("it is a workbook; save it as CSV")
+		return nil, errors.New("the file is a workbook; save it as CSV")
 	}
 	r, header := openDevices(bareFormula.ReplaceAll(text, []byte("$1$2")))
 	if header == nil {
-		return nil, errors.New("it has no column with the heading serial; a header can be: serial,name,label.role")
+		return nil, errors.New("the file has no serial column; example header: serial,name,label.role")
 	}
 	columns, err := deviceColumns(header, notef)
 	if err != nil {
@@ -113,7 +113,7 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 		d.line, _ = r.FieldPos(0)
 		for _, value := range []string{"the serial number " + serialKey(d.serial), "the name " + d.name} {
 			if err == nil && seen[value] > 0 {
-				err = fmt.Errorf("%s is also in line %d", value, seen[value])
+				err = fmt.Errorf("%s also appears on line %d", value, seen[value])
 			}
 			seen[value] = d.line
 		}
@@ -126,7 +126,7 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 	case len(problems) > 0:
 		return nil, errors.New(strings.Join(problems, "; "))
 	case len(devices) == 0:
-		return nil, errors.New("it has no row below its header")
+		return nil, errors.New("the file has no rows after the header")
 	}
 	return devices, nil
 }
@@ -143,9 +143,9 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 		noteOddLabel(columns[i], notef)
 		switch column := columns[i]; {
 		case column == "" && strings.TrimSpace(heading) != "":
-			notef("the column %q is ignored; for a label, name it label.KEY", heading)
+			notef("ignoring column %q; to use it as a label, name it label.KEY", heading)
 		case column != "" && slices.Contains(columns[:i], column):
-			return nil, fmt.Errorf("it has two columns for the %s; rename one of them", column)
+			return nil, fmt.Errorf("the file has two columns for the %s; rename one of them", column)
 		case column == "label."+labelSerial, column == "label."+naming.UnconfirmedLabel:
 			return nil, fmt.Errorf("fleet sets the %s itself; rename that column", column)
 		}
@@ -159,7 +159,7 @@ var rounded = regexp.MustCompile(`^\d([.,]\d+[Ee]\+?|[Ee]\+)\d+$`)
 func deviceOf(columns, cells []string) (device, error) {
 	d := device{labels: map[string]string{}}
 	if slices.ContainsFunc(cells, isSerialHeading) && slices.ContainsFunc(cells, func(cell string) bool { return deviceColumn(cell) == "name" }) {
-		return d, errors.New("the row is another header; all rows must have the columns of the first")
+		return d, errors.New("unexpected second header; all rows must use the columns of the first")
 	}
 	for i, cell := range cells {
 		switch cell = cellText(cell); {
@@ -181,7 +181,7 @@ func deviceOf(columns, cells []string) (device, error) {
 	case d.serial == "":
 		return d, errors.New("the serial number is missing")
 	case rounded.MatchString(d.serial):
-		return d, fmt.Errorf("the spreadsheet has rounded the serial number to %s; format the column as text, and enter it again", d.serial)
+		return d, fmt.Errorf("the spreadsheet rounded the serial number to %s; format the column as text, and enter the number again", d.serial)
 	case join.Describe(d.serial) != strings.Join(strings.Fields(d.serial), " "):
 		return d, fmt.Errorf("the serial number %+.80q is not ASCII, or is longer than %d characters", d.serial, join.MaxDescription)
 	case d.name == "":

@@ -46,17 +46,17 @@ func TestDevicesAreReadAsSpreadsheetsSaveThem(t *testing.T) {
 
 func TestUnclearDevicesAreRefused(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                      "no column with the heading serial",
+		"":                                      "no serial column",
 		"PK\x03\x04":                            "save it as CSV",
 		"serial,name\n":                         "no row",
 		"serial,sn\n1,2\n":                      "two columns",
 		"serial,label.unconfirmed\n1,\n":        "sets the label.unconfirmed itself",
-		"serial,name\na1,x\nA1,y\n":             "line 3: the serial number A1 is also in line 2",
-		"serial,name\n1,x\n2,x\n":               "line 3: the name x is also in line 2",
+		"serial,name\na1,x\nA1,y\n":             "line 3: the serial number A1 also appears on line 2",
+		"serial,name\n1,x\n2,x\n":               "line 3: the name x also appears on line 2",
 		"serial;name\n1,23457E+11;x\n":          "rounded",
 		"serial,name\n,x\n2,\n":                 "line 2: the serial number is missing; line 3: the name is missing",
 		"serial,name\n1,x,y\n":                  "more cells",
-		"serial,name\n1,x\nname,serial\ny,2\n":  "another header",
+		"serial,name\n1,x\nname,serial\ny,2\n":  "unexpected second header",
 		"serial,name\nA\u20131,x\n":             "not ASCII",
 		"serial,name\n1,../x\n":                 "line 2: name",
 		"serial,name,note\n1,x,\"open\n2,y,z\n": "quote",

@@ -29,10 +29,10 @@ func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.En
 	case typedID:
 		return old.Name, nil
 	case prompt == nil:
-		e.Call.Notef("fleet: the machine %s was at this address; the new machine is not given that name without --name %[1]s", old.Name)
+		e.Call.Notef("fleet: machine %s used to be at this address; to reuse its name for the new machine, pass --name %[1]s", old.Name)
 		return "", nil
 	}
-	agreed, err := prompt(ctx, "The machine "+old.Name+" was at this address, and no longer runs.", "Is this the same server, so that it keeps the name "+old.Name)
+	agreed, err := prompt(ctx, "The machine "+old.Name+" used to be at this address and is no longer running.", "Is this the same server? If so, it keeps the name "+old.Name)
 	if !agreed {
 		return "", err
 	}

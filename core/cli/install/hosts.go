@@ -151,7 +151,7 @@ func (l *hostList) result() ([]install.Options, error) {
 	case len(l.mistakes) > 0:
 		return nil, fault.Usagef("%s", strings.Join(l.mistakes, "\n"))
 	case len(l.hosts) == 0:
-		return nil, fault.Usagef("the hosts file contains no host")
+		return nil, fault.Usagef("the hosts file contains no hosts")
 	}
 	return l.hosts, nil
 }
@@ -196,9 +196,9 @@ func checkHost(word string) error {
 	d, err := sshconfig.ParseDestination(word)
 	switch {
 	case network().MatchString(word):
-		return fmt.Errorf("%q stands for several hosts: list them, or write a range such as 192.0.2.[1-6]", word)
+		return fmt.Errorf("%q describes several hosts: list them, or write a range such as 192.0.2.[1-6]", word)
 	case slices.Contains(noHosts, strings.TrimSuffix(strings.ToLower(word), ":")):
-		return fmt.Errorf("%q looks like a sum or a gap in a spreadsheet: remove the row, or write ssh://%[1]s if it is a host", word)
+		return fmt.Errorf("%q looks like a spreadsheet total or placeholder: remove the row, or write ssh://%[1]s if it is a host", word)
 	case err != nil:
 		return err
 	case strings.ContainsFunc(word, func(c rune) bool { return !unicode.IsPrint(c) }):
@@ -319,7 +319,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	text := textfile.Decode(saved)
 	switch {
 	case file != "-" && isProgram(file, saved):
-		return nil, fault.Usagef("the hosts file is a program, which fleet does not run").
+		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
 			WithHint("%s | %s", command.Quote("ansible-inventory", "-i", file, "--list"), c.Again(command.TypedFlag{Name: "hosts", Value: "-", Valued: true}))
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		return parseInventory(c, o, text, ansibleDefaults{})

@@ -53,7 +53,7 @@ func TestHostsFileTakesRanges(t *testing.T) {
 
 func TestHostsFileAsSpreadsheetsSaveIt(t *testing.T) {
 	const table = "Name,Host,User,Port,label.env,Notes\nweb-1,10.0.0.5,ops,2222,prod,\"first, and\nsecond\"\n,,,,,\ndb,::1,,22,,\n"
-	const want = "ops@10.0.0.5:2222 web-1 env=prod\n[::1]:22 db\nthe column \"Notes\" is ignored; for a label, name it label.KEY\n"
+	const want = "ops@10.0.0.5:2222 web-1 env=prod\n[::1]:22 db\nignoring column \"Notes\"; to use it as a label, name it label.KEY\n"
 	for _, text := range []string{table, strings.ReplaceAll(table, ",", ";"), strings.ReplaceAll(table, ",", "\t"), "sep=;\n" + strings.ReplaceAll(table, ",", ";")} {
 		for name, content := range saved.Forms(text) {
 			if got := hostsIn(t, "hosts.txt", []byte(content)); got != want {
@@ -86,8 +86,8 @@ ansible_user=ops
 ops@10.0.0.9 main group.db=yes /keys/db
 ops@web1:2222 web1 group.prod=yes group.web=yes
 ops@web2:2222 web2 group.prod=yes group.web=yes
-left out, because Ansible does not reach them over SSH: here
-fleet does not use these variables of the inventory: ansible_password
+skipped hosts that Ansible does not reach over SSH: here
+ignoring these inventory variables: ansible_password
 `
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("LC_ALL", "C")
@@ -141,7 +141,7 @@ func TestJoinedExportsGiveNoHostCalledHost(t *testing.T) {
 	if got, want := hostsIn(t, "hosts.csv", []byte(first+"\ufeffHost,User\nb,mo\n")), hostsIn(t, "hosts.csv", []byte(first+"b,mo\n")); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
-	if got := hostsIn(t, "hosts.csv", []byte(first+"user,host\nmo,b\n")); !strings.Contains(got, "line 3 of the hosts file: the row is another header") {
+	if got := hostsIn(t, "hosts.csv", []byte(first+"user,host\nmo,b\n")); !strings.Contains(got, "line 3 of the hosts file: unexpected second header") {
 		t.Errorf("with swapped columns: got %q", got)
 	}
 }
@@ -166,7 +166,7 @@ func TestInventoryGivesTheAccountThatAnsibleUses(t *testing.T) {
 		t.Errorf("with ansible.cfg: got\n%s", got)
 	}
 	t.Setenv("ANSIBLE_SSH_ARGS", "-F ssh.cfg")
-	if got := hostsIn(t, "hosts", []byte("[web]\na\n")); !strings.Contains(got, "cannot tell the route") {
+	if got := hostsIn(t, "hosts", []byte("[web]\na\n")); !strings.Contains(got, "cannot determine how to reach the host") {
 		t.Errorf("with a route in Ansible's settings: got\n%s", got)
 	}
 }

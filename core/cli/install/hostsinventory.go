@@ -42,8 +42,8 @@ const inventoryWithin = 2 * time.Minute
 func readInventory(ctx context.Context, c *command.Call, base install.Options, file string) ([]install.Options, error) {
 	program, err := exec.LookPath("ansible-inventory")
 	if err != nil || file == "-" {
-		return nil, fault.Usagef("the hosts file is an Ansible inventory, which fleet reads only from a file, and only with ansible-inventory").
-			WithHint("where Ansible is installed, convert it, and give fleet the result: ansible-inventory -i FILE --list >hosts.json")
+		return nil, fault.Usagef("the hosts file is an Ansible inventory, which fleet can read only from a file and with ansible-inventory installed").
+			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
 	text, err := runAnsible(ctx, c, program, "--list", "--inventory="+file)
 	if err != nil {
@@ -55,7 +55,7 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 		settings, err = runAnsible(ctx, c, config, "dump", "--only-changed")
 	}
 	if err != nil {
-		return nil, fault.Usagef("cannot tell which account Ansible uses, because ansible-config fails: %s", err)
+		return nil, fault.Usagef("cannot determine which account Ansible uses, because ansible-config failed: %s", err)
 	}
 	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
 }
@@ -192,7 +192,7 @@ func (v inventoryVariables) becomesRoot() (bool, error) {
 	becomes, err := parseYesNo("ansible_become", cmp.Or(become, "yes"))
 	isUsual := cmp.Or(user, "root") == "root" && strings.TrimPrefix(cmp.Or(method, "sudo"), "ansible.builtin.") == "sudo"
 	if becomes && !isUsual {
-		return false, errors.New("fleet becomes only root, and only through sudo; see ansible_become_user and ansible_become_method")
+		return false, errors.New("fleet supports becoming root through sudo only; check ansible_become_user and ansible_become_method")
 	}
 	return becomes, err
 }
@@ -219,7 +219,7 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 		route.jump = ""
 		route.hasOthers = route.hasOthers || err != nil
 	case err != nil:
-		return route, fmt.Errorf("cannot tell the route, because %w; give fleet the same route with -J, -o ProxyCommand or -F", err)
+		return route, fmt.Errorf("cannot determine how to reach the host, because %w; specify the route with -J, -o ProxyCommand or -F", err)
 	}
 	return route, nil
 }
@@ -262,16 +262,16 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 		}
 	}
 	if len(skipped) > 0 {
-		c.Notef("left out, because Ansible does not reach them over SSH: %s", nameset.Text(skipped, 20))
+		c.Notef("skipped hosts that Ansible does not reach over SSH: %s", nameset.Text(skipped, 20))
 	}
 	if len(withOptions) > 0 {
-		c.Notef("fleet ignores the inventory's ssh arguments other than a jump host's address and account; give them with -o, or in your SSH configuration: %s", nameset.Text(withOptions, 20))
+		c.Notef("ignoring the inventory's ssh arguments, except for a jump host's address and account; pass them with -o, or set them in your SSH configuration: %s", nameset.Text(withOptions, 20))
 	}
 	if len(dropped) > 0 {
-		c.Notef("fleet does not use these variables of the inventory: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
+		c.Notef("ignoring these inventory variables: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
 	}
 	if dropped["ansible_become"] {
-		c.Notef("the agents will run in the accounts that log in; for root's agents, add --sudo")
+		c.Notef("the agents will run under the login accounts; to run them as root, add --sudo")
 	}
 	return list.result()
 }

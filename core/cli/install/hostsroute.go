@@ -122,7 +122,7 @@ func jumpOfProxyCommand(line string, hasOwnConfig bool) (jump string, hasOthers 
 	if line == "" || line == "none" {
 		return line, false, nil
 	}
-	unknown := errors.New("its ProxyCommand is not ssh to a jump host")
+	unknown := errors.New("its ProxyCommand is not an ssh command for a jump host")
 	words, complete := command.SplitWords(strings.TrimPrefix(line, "exec "))
 	if !complete || len(words) == 0 || path.Base(words[0]) != "ssh" {
 		return "", false, unknown

@@ -75,7 +75,7 @@ func noteOddLabel(column string, notef func(string, ...any)) {
 	}
 	naming.WarnOfUnknownLabel(key, notef)
 	if key != strings.ToLower(key) {
-		notef("warning: the label %s has capital letters, so -l %[2]s=… does not select it; to change that, name the column label.%[2]s", key, strings.ToLower(key))
+		notef("warning: the label %s contains capital letters, so -l %[2]s=… will not match it; to fix that, name the column label.%[2]s", key, strings.ToLower(key))
 	}
 }
 
@@ -94,7 +94,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		noteOddLabel(columns[i], c.Notef)
 		switch {
 		case columns[i] == "" && strings.TrimSpace(heading) != "":
-			c.Notef("the column %q is ignored; for a label, name it label.KEY", heading)
+			c.Notef("ignoring column %q; to use it as a label, name it label.KEY", heading)
 		case columns[i] != "" && slices.Contains(columns[:i], columns[i]):
 			return nil, fault.Usagef("the hosts file has two columns for the %s; rename one of them", columns[i])
 		}
@@ -113,7 +113,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		switch words, err := rowWords(columns, cells); {
 		case strings.HasPrefix(cells[0], "sep="), sameHeader(columns, cells): // two exports were joined
 		case isHeader(cells):
-			list.refuse(where, errors.New("the row is another header; all rows must have the columns of the first line"))
+			list.refuse(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
 		case err != nil:
 			list.refuse(where, err)
 		case words != nil:

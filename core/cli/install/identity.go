@@ -19,7 +19,7 @@ type identityOptions struct {
 
 func (o *identityOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: a HOST without dots, or else its own host name)"),
+		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: HOST if it has no dots, otherwise the machine's host name)"),
 		o.labelFlag(),
 	}
 }

@@ -50,28 +50,27 @@ func installCommand(b installenv.Build) *command.Command {
 		Name:    "install",
 		Args:    "HOST…",
 		Summary: "install the agent on a machine over SSH",
-		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify,
-credential, service, first-check, match. You can interrupt it and run it again at any
-time. The machine gets this computer's agent, with the probes and service managers of fleet
-plugin install. It keeps an agent that is newer, or that has more or newer plugins.
+		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify, credential,
+service, first-check, match. You can interrupt and rerun it at any time. fleet installs the
+agent from your workstation, including the probes and service managers that you added with fleet
+plugin install. An existing agent is kept if it is newer, or has more or newer plugins.
 
-If the host key is not pinned yet, fleet shows it and waits until you confirm it: at
-the prompt, with --fingerprint, or with --trust.
+If the host key is not pinned yet, fleet shows it and asks you to confirm it. You can also
+confirm it with --fingerprint or --trust.
 
-If you are not logged in, fleet shows a short code on the terminal and waits until
-somebody who is logged in approves it, with fleet approve CODE or on the plane's web
-page. The machine then belongs to that person.
+If you are not logged in, fleet shows a short code and waits until a logged-in user approves it,
+with fleet approve CODE or on the plane's web page. The machine then belongs to that user.
 
-Install unattended: a token cannot admit machines, so a script needs a person and an SSH
-key of its own. Run fleet person add once, and log in with the invitation and that key.
-The script then begins with fleet login URL --key FILE, which asks nothing.
+For unattended installs, a script needs its own user and SSH key, because a token cannot admit
+machines. Run fleet person add once, and log in with the invitation and that key. The script can
+then start with fleet login URL --key FILE, which does not prompt.
 
 ` + releasecmd.CatchUpHelp + `
 
---replace moves a machine from another plane to this one. It also deletes the old machine
-of the same name, such as that of a reinstalled server, and gives its labels to the new one.
-In a team, that can be a colleague's machine.
-On a terminal, fleet asks first, except with --yes, --json or --hosts.
+--replace moves a machine from another plane to this one. It also deletes any old machine with
+the same name, for example after a server was reinstalled, and gives its labels to the new one.
+In a team, the old machine may belong to a colleague. On a terminal, fleet asks first, unless
+you pass --yes, --json or --hosts.
 
 fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 		Max: -1,
@@ -83,9 +82,9 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
 				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
 				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
-				command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
-				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
-				command.Bool(&opts.yes, "yes", "do not ask; replace a machine only if --replace is given; let the hosts learn your sudo password"),
+				command.String(&opts.meetings, "meetings", "", "turn relayed connections through the depot `on|off` (default: unchanged; on for a new install)"),
+				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine with the same name"),
+				command.Bool(&opts.yes, "yes", "do not prompt; replace a machine only with --replace; allow sending your sudo password to the hosts"),
 			},
 			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -100,7 +99,7 @@ func (opts *installOptions) hostsFlags() command.Flags {
 // paceFlags returns the flags that need --hosts.
 func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
-		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with several hosts, install on `N` hosts at once, or on N% of them"),
+		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with several hosts, install on `N` hosts at a time, or on N% of them"),
 		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with several hosts, start no more installs after `N` failures; 0 means no limit"),
 		command.Bool(&opts.pace.DryRun, "dry-run", "with several hosts, only list the hosts, and the names, labels and versions that would change"),
 	}
@@ -187,7 +186,7 @@ func (opts *installOptions) check(c *command.Call) error {
 	case opts.hostsFile != "":
 		return opts.destination.Check(c)
 	case len(c.Args) > 1 && (name != "" || len(opts.destination.Fingerprints) > 0):
-		return fault.Usagef("--name and --fingerprint need a single HOST").WithHint("a hosts file has them for each host: fleet help hosts")
+		return fault.Usagef("--name and --fingerprint need a single HOST").WithHint("to set them for each host, use a hosts file: fleet help hosts")
 	case len(c.Args) > 1:
 		return opts.destination.Check(c, c.Args...)
 	}

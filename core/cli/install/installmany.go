@@ -197,7 +197,7 @@ func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.F
 		offered, err = artifacts.WithAll(agent.OS, agent.Arch)
 	}
 	if err != nil {
-		at.Notef("cannot tell the versions: %s", fault.Of(err).Msg)
+		at.Notef("cannot determine the versions: %s", fault.Of(err).Msg)
 		return nil
 	}
 	has := artifact.ContentsOf(agent)
@@ -213,7 +213,7 @@ func notePlugins(e *installenv.Env) {
 	list, _ := e.Catalog.List() // the install reports a damaged lock file
 	for _, p := range list.Plugins {
 		if p.State == plugin.StateTaken && len(p.Platforms) > 0 {
-			e.Call.Notef("the agent comes with the plugin %s-%s %s, which is built for %s", p.Kind, p.Name, p.Version, strings.Join(p.Platforms, ", "))
+			e.Call.Notef("the agent includes the plugin %s-%s %s, built for %s", p.Kind, p.Name, p.Version, strings.Join(p.Platforms, ", "))
 		}
 	}
 }
@@ -270,6 +270,6 @@ func noteLeftGroups(at *fanout.One, m wire.Machine, o install.Options) {
 	}
 	if len(groups) > 0 && o.FromInventory {
 		step := remedy.Fix("to remove those labels", append([]string{"label", m.Name}, removals...)...)
-		at.Notef("%s has left these groups of the inventory: %s; %s", m.Name, strings.Join(groups, ", "), step.Sentence())
+		at.Notef("%s is no longer in these inventory groups: %s; %s", m.Name, strings.Join(groups, ", "), step.Sentence())
 	}
 }

@@ -24,9 +24,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-const replaceHelp = `For new hardware, --replace gives the machine the name and the labels of an existing one, and
-with them its releases. The old machine loses them, and gets no further versions. fleet renames
-it, and prints the command that deletes it.`
+const replaceHelp = `When you swap hardware, --replace gives the new machine the name and labels of an existing one,
+and therefore its releases. The old machine loses them and receives no further versions. fleet
+renames it and prints the command to delete it.`
 
 // newcomer is the name and the labels of a machine that admit or approve is about to add.
 type newcomer struct {
@@ -54,7 +54,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
 	case !replace && taken[0].Admission != nil:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
-			WithHint("its admission is not used; if nobody has the file, withdraw it with fleet delete %s, or use --replace", command.Quote(taken[0].ID))
+			WithHint("its admission is unused; if the file is lost, revoke it with fleet delete %s, or use --replace", command.Quote(taken[0].ID))
 	case !replace:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
@@ -63,10 +63,10 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		if _, err := plane.Whoami(ctx); err != nil { // Namesakes hides a failure
 			return newcomer{}, err
 		}
-		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "no machine is named %s, so there is none to replace", name).WithHint("fleet ls lists the machines")
+		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "cannot replace %s: no machine has that name", name).WithHint("fleet ls lists the machines")
 	case taken[0].Admission != nil && len(setAside(ctx, plane, name)) > 0: // the labels are still with the machine before it
-		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement has left an unused admission named %s", name).
-			WithHint("withdraw it, and then run this command again: fleet delete %s", command.Quote(taken[0].ID))
+		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
+			WithHint("revoke it, then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
 	inherited, err := inheritedLabels(plane.Plane, taken[0].Machine, name, plane.Call.Notef)
 	if err != nil {
@@ -103,8 +103,8 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	}
 	// A restored plane can lack the name that an earlier replacement has given the machine.
 	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, asideName(name, old.ID)}, known.Name) {
-		return nil, fault.New(fault.Refused, "renamed", "the machine %q is named %s at the plane, but this computer knows it as %q", old.ID, old.Name, known.Name).
-			WithHint("if a colleague has renamed it, pull the team's directory")
+		return nil, fault.New(fault.Refused, "renamed", "the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
+			WithHint("if a colleague renamed it, pull the team's directory")
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, old.Labels)
@@ -115,7 +115,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 		}
 		maps.DeleteFunc(labels, func(key, value string) bool { return entry.Labels[key] == value })
 		if len(labels) > 0 {
-			notef("the new %s does not get these labels, which the team has not signed: %s", old.Name, phrase.Pairs(labels))
+			notef("the new %s does not inherit these labels, because the team has not signed them: %s", old.Name, phrase.Pairs(labels))
 		}
 		clear(labels)
 		maps.Copy(labels, entry.Labels)
@@ -138,9 +138,9 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 		}
 	}
 	if len(versions) > 0 {
-		notef("the new %s stays frozen at what the old one has reported: %s", old.Name, phrase.Pairs(versions))
+		notef("the new %s stays frozen at the versions that the old one reported: %s", old.Name, phrase.Pairs(versions))
 	} else if labels[releasestate.FreezeLabel] != "" {
-		notef("warning: the old %s has reported no frozen version, so the new one gets the latest versions", old.Name)
+		notef("warning: the old %s never reported a frozen version, so the new one gets the latest versions", old.Name)
 	}
 }
 
@@ -182,7 +182,7 @@ func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
 		}
 	}
 	if len(people) > 0 {
-		plane.Call.Notef("the rights of %s on %s do not move to the new machine; to see how to give them: fleet team status", phrase.Names(slices.Compact(people)), n.name)
+		plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; to see how to grant them: fleet team status", phrase.Names(slices.Compact(people)), n.name)
 	}
 }
 
@@ -199,7 +199,7 @@ func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
 		_, err = plane.Label(ctx, n.old, req)
 	}
 	if err != nil {
-		plane.Call.Notef("cannot take the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.old, command.Quote(changes...))
+		plane.Call.Notef("cannot remove the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.old, command.Quote(changes...))
 	}
 }
 
@@ -223,7 +223,7 @@ func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *r
 		catchUp.Add(m.ID)
 	}
 	if err := teamcli.SyncApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
-		plane.Call.Notef("%s; a machine may have only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
+		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
 	}
 	catchUp.Leave(ctx, factory.CallOf(plane.Call), reach.OverLinks())
 }

@@ -64,7 +64,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := r.precedes(old, m, o)
 		if replace && r.ask != nil {
-			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane, so that the new one replaces it"); err != nil {
+			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane and replace it with the new one"); err != nil {
 				return err
 			}
 		} else if replace && !o.Replace {
@@ -96,9 +96,9 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 				return err
 			}
 		}
-		notef("deleted the old machine %s, with its history", old.ID)
+		notef("deleted the old machine %s and its history", old.ID)
 		if l := r.moves[routeName(o)]; l.Machine == old.ID {
-			notef("its files stay in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
+			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
 		}
 	}
 	return nil

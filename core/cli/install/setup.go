@@ -45,24 +45,25 @@ func setupCommand(b installenv.Build) *command.Command {
 		Name:    "setup",
 		Args:    "HOST",
 		Summary: "set up your server over SSH, and log in",
-		Help: `HOST needs Linux with systemd, and you need sudo there. fleet shows its plan, and asks. It then
-runs planed setup, with the host's planed or the one that comes with fleet. It moves the root key and the
-recovery key to this computer, logs you in, and starts your team.
+		Help: `HOST must run Linux with systemd, and you need sudo access there. fleet shows its plan and asks
+for confirmation. It then runs planed setup, using either the host's planed or the one that
+ships with fleet. Finally it moves the root key and the recovery key to your workstation, logs
+you in, and creates your team.
 
-Machines keep the plane's URL, so prefer a DNS name. Without a terminal, give --url or --yes.
+Machines store the plane's URL, so prefer a DNS name. Without a terminal, pass --url or --yes.
 
-After an interruption, run the same command again. Until you are logged in, it takes a corrected
---url. It refuses a host with a plane that this computer has not set up.`,
+If setup is interrupted, run the same command again. You can still correct --url until you are
+logged in. fleet refuses a host that already has a plane, unless this workstation set it up.`,
 		Min: 1, Max: 1,
 		Positional: []*string{&opts.agent.host},
 		Flags: slices.Concat(command.JSONFlags(false), command.Flags{
-			command.String(&opts.agent.identity.name, "name", "", "also install the agent in your account there, as the machine `NAME`"),
+			command.String(&opts.agent.identity.name, "name", "", "also install the agent in your account on the host, as the machine `NAME`"),
 			command.String(&opts.url, "url", "", "`URL` of the plane (default: the host's name or address, with a free port)"),
 			command.String(&opts.depotURL, "depot-url", "", "`URL` of the depot (default: the plane's host, with port 8444)"),
 			command.String(&opts.owner, "owner", "", "your `NAME` at the plane (default: your account on the host, or admin for root)"),
 			command.String(&opts.keyFile, "key", "", keyring.Usage),
-			command.String(&opts.keysDir, "keys-dir", "", "move the root key and the recovery key into `DIR` (default: one in ~/fleet-keys)"),
-			command.Bool(&opts.agent.yes, "yes", "accept the plan with its URL; let the host learn your sudo password"),
+			command.String(&opts.keysDir, "keys-dir", "", "move the root key and the recovery key into `DIR` (default: a directory in ~/fleet-keys)"),
+			command.Bool(&opts.agent.yes, "yes", "accept the plan and its URL; allow sending your sudo password to the host"),
 		}, opts.agent.destination.Flags()),
 		Light: true,
 		Run:   factory.Run(installenv.With(b, opts.run)),
@@ -82,7 +83,7 @@ func (opts *setupOptions) check(c *factory.Call) error {
 		return fault.Usagef("--owner: %s", err)
 	}
 	if who := c.Factory.Identity; who.HasToken() || who.Job != nil {
-		return fault.Usagef("fleet setup logs a person in, so it takes neither a token nor the invitation of a job")
+		return fault.Usagef("fleet setup logs in as a user, so it cannot be used with a token or a job's invitation")
 	}
 	return opts.agent.check(c.Call)
 }
@@ -120,7 +121,7 @@ func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		result.Machine = installed.Machine.ID
 		next = "To work there: " + command.Quote("fleet", "shell", installed.Machine.Name)
 	}
-	s.say("\nThe server is ready. Copy the keys in %s into a password manager: no backup opens without them.\n%s", result.KeysDir, next)
+	s.say("\nThe server is ready. Copy the keys in %s into a password manager: you cannot restore a backup without them.\n%s", result.KeysDir, next)
 	return c.Show(result, nil, nil)
 }
 
@@ -263,14 +264,14 @@ func (s *setup) logIn(ctx context.Context) error {
 func (s *setup) logInAgain(ctx context.Context) error {
 	r := s.record
 	if cmp.Or(s.url, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
-		return fault.New(fault.Refused, wire.CodeConflict, "the host has the plane %s and the depot %s, which are in use", r.URL, r.DepotURL).
+		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.URL, r.DepotURL).
 			WithHint("to move the plane with its machines, see: fleet help rotate url")
 	}
 	login := people.Login{KeyFile: s.keyFile}
 	if _, err := login.LogIn(ctx, s.call, r.URL); err != nil {
 		return err
 	}
-	s.say("logged in to %s, which is set up already", r.URL)
+	s.say("logged in to %s, which is already set up", r.URL)
 	s.call.Factory.SelectPlane(r.URL)
 	s.call.Factory.FetchTeam()
 	return nil

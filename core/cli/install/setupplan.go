@@ -27,7 +27,7 @@ func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Ar
 	r := s.record
 	agreed := *r
 	if err := r.ChooseURLs(cmp.Or(s.url, s.found.URL), s.depotURL, hostName, s.found.Ports); err != nil {
-		return fault.Usagef("cannot make a URL from %q", hostName).WithHint("name one with --url")
+		return fault.Usagef("cannot derive a URL from %q", hostName).WithHint("specify one with --url")
 	}
 	if *r == agreed {
 		s.say("continuing the setup of %s", r.URL)
@@ -40,7 +40,7 @@ func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Ar
 	}
 	s.showPlan(programs)
 	if !s.canAsk() && !s.agent.yes && s.url == "" {
-		return fault.New(fault.Refused, "not_confirmed", "nothing was changed, because fleet cannot ask whether %s is the right URL", r.URL).
+		return fault.New(fault.Refused, "not_confirmed", "cannot prompt to confirm the URL %s; nothing was changed", r.URL).
 			WithHint("%s", s.againWith(r.URL))
 	}
 	return s.call.Agree(ctx, s.agent.yes, "Set up the server (yes/no)? ")
@@ -66,8 +66,8 @@ func (s *setup) checkFormerPlane() error {
 	if team.Dir != "" {
 		giveUp = command.Quote("fleet", "team", "forget", "--plane", url) + " && " + giveUp + " && " + command.Quote("mv", team.Dir, aside+"-team")
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this computer knows an earlier plane at %s; nothing was changed", url).
-		WithHint("to bring that plane back from its backup, run planed setup --restore on the host\nto give it up with its machines, first run: %s", giveUp)
+	return fault.New(fault.Refused, wire.CodeConflict, "this workstation already knows a previous plane at %s; nothing was changed", url).
+		WithHint("to restore that plane from its backup, run planed setup --restore on the host\nto abandon it and its machines, first run: %s", giveUp)
 }
 
 // checkPort refuses a port that is taken, and proposes another.
@@ -80,7 +80,7 @@ func (s *setup) checkPort() error {
 	}
 	mayBeOurs := s.found.HasPlane || port == depotPort // a port of both servers belongs to nginx
 	if s.found.Ports[port] && !mayBeOurs {
-		return fault.New(fault.Refused, "port_in_use", "another program has port %d on the host; nothing was changed", port).
+		return fault.New(fault.Refused, "port_in_use", "port %d is already in use on the host; nothing was changed", port).
 			WithHint("%s", s.againWith(other.URL))
 	}
 	return nil
@@ -99,12 +99,12 @@ func (s *setup) showPlan(programs *artifact.Artifact) {
 	s.say("  start the plane at %s%s", s.record.URL, reason)
 	s.say("  start the depot at %s, and a nightly backup", s.record.DepotURL)
 	if !s.record.HasKeysDir(s.found) {
-		s.say("  move the root key and the recovery key to %s on this computer", cmp.Or(s.keysDir, "~/fleet-keys"))
+		s.say("  move the root key and the recovery key to %s on this workstation", cmp.Or(s.keysDir, "~/fleet-keys"))
 	}
 	if name := s.agent.identity.name; name != "" {
 		s.say("  let the account %s run the agent at all times, as the machine %s", s.host.Facts.User, name)
 	}
-	s.say("Machines keep the plane's URL. For another one, such as a DNS name, give --url.")
+	s.say("Machines store the plane's URL. To use a different one, such as a DNS name, pass --url.")
 }
 
 // reachWithin is how long fleet waits for a port of the new server.
@@ -127,7 +127,7 @@ func (s *setup) checkReachable(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if unknown, is := errors.AsType[*net.DNSError](failure); is {
-		return fault.New(fault.Unreachable, "unreachable", "the server runs, but this computer cannot resolve %s", unknown.Name).
+		return fault.New(fault.Unreachable, "unreachable", "the server is running, but this workstation cannot resolve %s", unknown.Name).
 			WithHint("create that DNS record, or correct --url; then run this command again")
 	}
 	var blocked []string
@@ -137,8 +137,8 @@ func (s *setup) checkReachable(ctx context.Context) error {
 		}
 	}
 	blocked = slices.Compact(blocked)
-	return fault.New(fault.Unreachable, "unreachable", "the server runs, but this computer cannot reach its TCP port %s: %w", strings.Join(blocked, " and port "), failure).
-		WithHint("allow that in the firewalls of the host and of its provider, or correct --url; then run this command again%s", firewallCommand(s.found.Firewall, blocked))
+	return fault.New(fault.Unreachable, "unreachable", "the server is running, but this workstation cannot reach its TCP port %s: %w", strings.Join(blocked, " and port "), failure).
+		WithHint("allow this traffic in the host's and the provider's firewalls, or correct --url; then run this command again%s", firewallCommand(s.found.Firewall, blocked))
 }
 
 func tryPort(ctx context.Context, url string) error {

@@ -72,8 +72,8 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 		if root < 0 || own >= 0 || user == "root" || o.Scope != "" {
 			return nil, nil
 		}
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s has root's agent, the machine %s", o.Host, links[root].Name).
-			WithHint("add --sudo, or --scope user for a second machine in your own account")
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already runs an agent as root (machine %s)", o.Host, links[root].Name).
+			WithHint("add --sudo, or use --scope user to install a second machine in your own account")
 	}
 	name := o.Name
 	if name == "" && root >= 0 {
@@ -87,11 +87,11 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 	case old >= 0 && o.Replace:
 		return &personal[old], nil
 	case old >= 0:
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s has the machine %s in the account %s", o.Host, personal[old].Name, personal[old].Account).
-			WithHint("add --replace to move it to root, or give root's agent another name")
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already runs machine %s in the account %s", o.Host, personal[old].Name, personal[old].Account).
+			WithHint("add --replace to move it to root, or choose another name for the root agent")
 	case o.Replace && root < 0 && len(personal) > 0:
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot tell which machine at %s to move to root", o.Host).
-			WithHint("name it, as with --name %s, or leave out --replace", command.Quote(personal[0].Name))
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot determine which machine at %s to move to root", o.Host).
+			WithHint("specify the machine, for example with --name %s, or omit --replace", command.Quote(personal[0].Name))
 	}
 	return nil, nil
 }
@@ -115,7 +115,7 @@ func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p
 		}
 	}
 	if len(keys) > 0 {
-		c.Notef("Orders of these keys, and of keys that are added later, run as root, whatever sudoers says:")
+		c.Notef("Orders signed with these keys, or with keys added later, will run as root regardless of sudoers:")
 	}
 	for _, key := range keys {
 		if key.Limits == nil || !key.Limits.View {
@@ -123,7 +123,7 @@ func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p
 		}
 	}
 	if opts.replace && p.Team() != nil {
-		c.Notef("This command sends no release. To see what would run as root: fleet release sync --dry-run")
+		c.Notef("This command does not send releases. To see what would run as root: fleet release sync --dry-run")
 	}
-	return c.Agree(ctx, opts.yes || opts.pace.DryRun, "Install root's agent (yes/no)? ")
+	return c.Agree(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
 }

@@ -27,12 +27,12 @@ func testCommand(b installenv.Build) *command.Command {
 		Name:    "test",
 		Args:    "HOST",
 		Summary: "check whether the agent can be installed on a host",
-		Help: `The test changes nothing. Exit code 0 means that an install can succeed, once the host
-key is confirmed. Exit code 9 means that a step failed; its remedy is shown.
+		Help: `The test changes nothing. Exit code 0 means that an install can succeed once the host key is
+confirmed. Exit code 9 means that a step failed, and fleet shows how to fix it.
 
-The host key of HOST need not be confirmed yet. The host key of a jump host must be,
+You do not have to confirm HOST's key for the test. You do have to confirm a jump host's key,
 because fleet logs in there: pin it with fleet trust, or confirm it with --fingerprint
-HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test pins no host key.`,
+HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test does not pin any host keys.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},

@@ -3,28 +3,28 @@ package install
 import "fleet.example/fleet/core/command"
 
 // HostsTopic is fleet help hosts.
-var HostsTopic = command.Topic{Name: "hosts", Summary: "how fleet install reads a file of hosts, and sets each one up", Text: `
+var HostsTopic = command.Topic{Name: "hosts", Summary: "how fleet install reads a hosts file and sets up each host", Text: `
 With --hosts, each line of FILE is HOST [fingerprint=SHA256:…] [name=NAME] [sudo=yes]
-[label.KEY=VALUE]. Each host has one result, as described in fleet help selectors.
-Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.
-A machine that is already admitted gets the name and the labels of its line. Its other
-labels stay. HOST and NAME can have a range, such as web[01:12]. FILE can also be an
-Ansible inventory, or a CSV file with the columns host, user, port, name, fingerprint,
-sudo and label.KEY. fleet checks the whole file before it connects.
+[label.KEY=VALUE]. fleet reports one result per host, as described in fleet help selectors.
+Without --json, the results are text on a terminal and JSON Lines otherwise. A machine that is
+already admitted gets the name and labels from its line, and keeps its other labels. HOST and
+NAME can contain a range, such as web[01:12]. FILE can also be an Ansible inventory, or a CSV
+file with the columns host, user, port, name, fingerprint, sudo and label.KEY. fleet validates
+the whole file before it connects.
 
-With --sudo, fleet logs in as you, and installs root's agent through sudo. Each colleague
-then reaches it from an account of their own. If sudo needs a password, fleet asks once,
-at the terminal or through SSH_ASKPASS. --sudo --replace moves a machine out of a personal
-account. It keeps the name, the labels and the account's files, and sends no release.
+With --sudo, fleet logs in as you and uses sudo to install the agent as root. Colleagues then
+reach the agent from their own accounts. If sudo needs a password, fleet asks for it once, on
+the terminal or through SSH_ASKPASS. --sudo --replace moves a machine from a personal account to
+root. It keeps the name, the labels and the account's files, and does not send releases.
 
-The machine accepts orders (fleet order), and a new URL or root certificate of the plane
-(fleet rotate url, fleet rotate ca), only if a key in --signers signed them. Without
---signers, a machine that you admit gets your key, and a machine that is already admitted
-keeps its signers. The plane cannot change them; fleet signers can.
+The machine accepts orders (fleet order) and changes to the plane's URL or root certificate
+(fleet rotate url, fleet rotate ca) only if they are signed with a key in --signers. Without
+--signers, a new machine gets your key, and a machine that is already admitted keeps its
+signers. The plane cannot change the signers; use fleet signers for that.
 
-The machine reaches the plane through the proxy in --proxy, or else through HTTPS_PROXY
-of the account's login. fleet proxy changes the proxy later.
+The machine reaches the plane through the proxy in --proxy, or otherwise through HTTPS_PROXY
+from the account's login environment. Use fleet proxy to change it later.
 
-With --listen, programs on the machine that cannot use a UNIX socket reach the agent
-through a loopback port. Each request needs a token, which agentd token creates on the
-machine. The agent refuses browsers.`}
+With --listen, programs on the machine that cannot use a UNIX socket can reach the agent through
+a loopback port. Each request needs a token, which you create with agentd token on the machine.
+The agent refuses requests from browsers.`}

@@ -40,22 +40,22 @@ func uninstallCommand(b installenv.Build) *command.Command {
 		Summary: "remove the agent from machines, and delete them at the plane",
 		Help: `MACHINE must be an exact ID or name. --all and selectors require --yes.
 
-With HOST, fleet needs neither a link nor the plane, for example after fleet delete. The
-argument is a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you give an ssh flag,
---fingerprint, --trust, --scope, --sudo or --only-id.
+With HOST, fleet needs neither a link nor the plane, which is useful after fleet delete. The
+argument is treated as a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you pass an
+ssh flag, --fingerprint, --trust, --scope, --sudo or --only-id.
 
-fleet refuses to uninstall a machine with workspaces or running sessions. Remove them
-with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
-workspaces with everything in them, including commits that were not pushed, and runs no
-cleanup scripts. It keeps the files of workspaces that were created with --root. The
-commands of running sessions continue, but nobody can reach them. Without that flag,
-the unsaved work of removed workspaces stays on the machine.
+fleet refuses to uninstall a machine that has workspaces or running sessions. Remove them with
+fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the workspaces and
+everything in them, including unpushed commits, without running cleanup scripts. It keeps the
+files of workspaces created with --root. Commands in running sessions continue, but you can no
+longer attach to them. Without that flag, unsaved work from removed workspaces stays on the
+machine.
 
 ` + agentmaint.Help,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
-			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet has written into authorized_keys"),
-			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
+			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
+			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions would be lost"),
 		}),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
@@ -64,7 +64,7 @@ the unsaved work of removed workspaces stays on the machine.
 // hostFlags returns the flags that apply only to a HOST.
 func (opts *uninstallOptions) hostFlags() command.Flags {
 	return opts.destination.Flags().With(installenv.ScopeFlag(&opts.scope), installenv.SudoFlag(&opts.sudo),
-		command.String(&opts.onlyID, "only-id", "", "with HOST, refuse unless the agent is that of the machine with this `ID`"))
+		command.String(&opts.onlyID, "only-id", "", "with HOST, uninstall only if the agent belongs to the machine with this `ID`"))
 }
 
 // run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
@@ -133,7 +133,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
 	forMachines := fanout.Spec{}.Flags()
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
-		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --canary, --parallel, --max-failed or --dry-run")
+		return fault.Usagef("uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error

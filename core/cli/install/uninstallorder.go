@@ -57,8 +57,8 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 	}
 	if len(left) > 0 {
 		o.Progress.Notef("not deleted at the plane: %s", phrase.Names(left))
-		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "not every agent has confirmed that it is uninstalled").
-			WithHint("run fleet delete when you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
+		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "some agents have not confirmed the uninstall").
+			WithHint("run fleet delete once you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}
 	return failure
 }

@@ -76,8 +76,8 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	w, unknown := openRequests(images, entries, requests.Sealed)
 	w.markBegun(begun)
 	if unknown > 0 {
-		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
-		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", phrase.Count(unknown, "request", "requests"), advice)
+		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
+		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.Count(unknown, "request", "requests"), advice)
 	}
 	return w, nil
 }
@@ -167,7 +167,7 @@ func (w waitingCopies) show(c *command.Call) error {
 		return command.PrintList(c, doc, doc.Waiting)
 	}
 	if len(w.copies) == 0 {
-		c.Notef("no copy of an image waits now")
+		c.Notef("no image copies are waiting for approval")
 		return nil
 	}
 	err := grid.Write(termtable.Of(c))
@@ -193,7 +193,7 @@ func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
 			continue
 		}
 		if old := w.used[serialKey(one.Serial)]; old != "" && one.begun == nil {
-			lines = append(lines, "if "+old+" was flashed again, and its own screen shows this code: "+
+			lines = append(lines, "if "+old+" was reflashed and its own screen shows this code: "+
 				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
 		} else if !hasExample {
 			hasExample = true

@@ -32,13 +32,14 @@ func deleteCommand() *command.Command {
 		Name:    "delete",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "delete machines at the plane",
-		Help: `The machine's credential stops working at once, and fleet removes its link on this
-computer. With its next check, the agent learns that the machine is deleted, and stops
-checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
-The machine's history is deleted too; to keep it, first run fleet events MACHINE --since 3650d -o csv.
+		Help: `The machine's credential is revoked immediately, and fleet removes its link from your
+workstation. At its next check-in, the agent learns that the machine was deleted and stops
+checking in. The agent and its files stay on the machine until you run fleet uninstall HOST. The
+machine's history is deleted too; to keep it, first run fleet events MACHINE --since 3650d -o
+csv.
 
-At a terminal, fleet asks before it deletes a present machine that has no link, unless you
-give --yes.
+On a terminal, fleet asks before deleting a machine that is online and has no link, unless you
+pass --yes.
 
 MACHINE must be an exact ID or name. --all and selectors require --yes. fleet deletes more
 than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
@@ -99,15 +100,15 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	if !c.WantsJSON() {
 		for _, m := range deleted {
 			if rows[m.ID].Admission != nil {
-				c.Notef("%s had not joined, and its admission is withdrawn", m.Label())
+				c.Notef("%s had not joined yet; its admission is revoked", m.Label())
 				continue
 			}
 			if replaced[m.ID] { // an uninstall there could remove the new agent
-				c.Notef("another machine has replaced %s; if the old disk was taken out, it still has the agent and your files", m.Label())
+				c.Notef("%s was replaced by another machine; if you removed the old disk, it still contains the agent and your files", m.Label())
 				continue
 			}
 			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
-				c.Notef("only the team still had %s; to let it join again, flash it again, or remove its agent and add it as a new machine", m.Label())
+				c.Notef("%s existed only in the team's directory; to let it rejoin, reflash it, or remove its agent and add it as a new machine", m.Label())
 			}
 			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID, rows[m.ID].Agent))
 		}
@@ -116,9 +117,9 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	switch {
 	case c.WantsJSON():
 	case selection.DryRun:
-		c.Notef("deleting a machine also deletes its history; fleet events -o csv saves it")
+		c.Notef("deleting a machine also deletes its history; to save it, use fleet events -o csv")
 	case slices.ContainsFunc(deleted, hasJoined):
-		c.Notef("the history is deleted too, so fleet events no longer lists it")
+		c.Notef("the history was deleted too, so fleet events no longer lists it")
 	}
 	return cmp.Or(unlinkErr, deleteErr)
 }
@@ -135,9 +136,9 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 	if len(names) == 0 {
 		return nil
 	}
-	c.Notef("present, and without an SSH link on this computer: %s", phrase.Names(names))
-	c.Notef("a deleted machine takes no more orders, so somebody may have to go there to let it join again")
-	c.Notef("its events are deleted too, and its disk keeps your files and secrets")
+	c.Notef("online, but with no SSH link on this workstation: %s", phrase.Names(names))
+	c.Notef("a deleted machine accepts no orders, so rejoining it may require a site visit")
+	c.Notef("its events are deleted too, but your files and secrets remain on its disk")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
 		c.Notef("to remove its agent too, answer no and run: %s", command.Quote("fleet", "uninstall", machines[0].ID, "--or-order"))
 	}
@@ -240,7 +241,7 @@ func howToUninstall(links map[string]localstate.Link, id string, agent wire.Mach
 		return "run: " + command.Quote(link.UninstallAtHost()...)
 	}
 	const (
-		there  = "run there, as the account of the agent"
+		there  = "run this on the machine, under the agent's account"
 		system = "/var/lib/fleet-agent/$(id -un)/current/agentd uninstall"
 		user   = " (in a shared home, * is that host's directory): ~/.local/share/fleet-agent/*/current/agentd uninstall"
 	)

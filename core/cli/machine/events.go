@@ -31,16 +31,18 @@ func eventsCommand() *command.Command {
 	return &command.Command{
 		Name:    "events",
 		Args:    "[MACHINE…]",
-		Summary: "list past outages, and changes of health and versions",
-		Help: `The events absent, unhealthy, blocked and plane_down are periods with a duration. An absence lasts
-from the machine's last check until its return. A period that began before --since is listed whole.
-The events release and agent are changes of a version, and update_failed is a failed attempt.
+		Summary: "list past outages, health changes and version changes",
+		Help: `The events absent, unhealthy, blocked and plane_down are periods with a duration. An absence
+lasts from the machine's last check-in until it returns. A period that began before --since is
+listed in full. The events release and agent are version changes, and update_failed is a failed
+update.
 
-A date means the start of that day here, so January is --since 2026-01-01 --until 2026-02-01.
-The list includes the devices that the selected machines have replaced.
+A date means the start of that day in local time, so January is --since 2026-01-01 --until
+2026-02-01. The list includes devices that the selected machines replaced.
 
-Without MACHINE or a selector, fleet lists all machines. The plane keeps 300 events for each machine,
-until the machine is deleted. CSV has times in UTC, and durations in seconds.`,
+Without MACHINE or a selector, fleet lists events for all machines. The plane keeps 300 events
+per machine until the machine is deleted. CSV output uses UTC for times and seconds for
+durations.`,
 		Flags: command.JSONFlags(false).With(fanout.SelectFlags()...).With(
 			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
 			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
@@ -58,7 +60,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	case err != nil:
 		return err
 	case opts.output == "csv" && c.WantsJSON():
-		return fault.Usagef("-o prints text, so it does not work with --json")
+		return fault.Usagef("cannot use -o with --json")
 	}
 	since, until, err := opts.period(time.Now())
 	if err != nil {

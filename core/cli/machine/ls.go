@@ -32,25 +32,28 @@ func lsCommand() *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Args:    "[MACHINE…]",
-		Summary: "list the machines that the plane knows",
-		Help: `PRESENCE says whether the plane has heard from the machine recently. LIFECYCLE says whether
-its agent runs. READINESS says whether something blocks work, or a health check fails.
+		Summary: "list the machines registered at the plane",
+		Help: `PRESENCE shows whether the machine has checked in recently. LIFECYCLE shows whether its agent is
+running. READINESS shows whether anything is blocking work or a health check is failing.
 
-A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot, a logout or kill),
-update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
+A stopped agent shows a reason: person (fleet stop), signal (shutdown, reboot, logout or kill),
+update, restart, handoff (restart into another version) or revoked (the plane reported that the
+machine was deleted).
 
--o wide adds the rounded capacity from the last check, the agent's version, the account and host of
-your link, and the labels. On a narrow terminal, they continue in further tables. --sort puts the machine with the most room first, or with age, the
-one that has been silent for the longest time.
+-o wide adds the rounded capacity from the last check-in, the agent version, your link's account
+and host, and the labels. On a narrow terminal, these continue in additional tables. --sort
+lists the machine with the most spare capacity first; --sort age starts with the one that has
+been silent longest.
 
--o also takes columns, such as name,label.env,fact.kernel,release.till, and --count-by counts the
-machines that have the same values in them. A fact is what a machine said about itself in its last
-check; fleet show lists them. -o ansible prints an inventory with a group for each label.
--o csv prints a file for a spreadsheet, and -o csv=name,fact.kernel chooses its columns.
-The column blockers also has warnings, such as health_failing.
+-o also accepts columns, such as name,label.env,fact.kernel,release.till, and --count-by counts
+machines grouped by such columns. A fact is a value that a machine reported about itself at its
+last check-in; fleet show lists them. -o ansible prints an inventory with a group for each
+label. -o csv prints CSV, and -o csv=name,fact.kernel selects its columns. The blockers column
+also includes warnings, such as health_failing.
 
-MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
-the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
+MACHINE lists all machines with that ID or name or, if there are none, with that prefix. If
+machines share a name, the table adds your link's account and the start of each ID, which you
+can use as MACHINE.`,
 		Flags: command.ListFlags().With(fanout.SelectFlags()...).With(
 			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
 			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
@@ -95,17 +98,17 @@ func (o lsOptions) check(c *command.Call) error {
 	_, knownKey := sortKeys[o.sortBy]
 	switch {
 	case o.watch && c.JSON:
-		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
+		return fault.Usagef("cannot use --json with --watch, which prints continuously").WithHint("use --jsonl")
 	case !knownKey:
 		return fault.Usagef("--sort must be %s, not %q", sortNames, o.sortBy)
 	case o.outputSet && c.WantsJSON():
-		return fault.Usagef("-o prints text, so it does not work with --json or --jsonl")
+		return fault.Usagef("cannot use -o with --json or --jsonl")
 	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
-		return fault.Usagef("--count-by does not work with -o, --sort or --watch")
+		return fault.Usagef("cannot use --count-by with -o, --sort or --watch")
 	case o.csv() && o.watch:
-		return fault.Usagef("-o csv does not work with --watch")
+		return fault.Usagef("cannot use -o csv with --watch")
 	case o.ansible() && (o.watch || o.sortBy != "name"):
-		return fault.Usagef("-o ansible does not work with --sort or --watch")
+		return fault.Usagef("cannot use -o ansible with --sort or --watch")
 	}
 	return nil
 }

@@ -65,10 +65,10 @@ func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) e
 		}
 	}
 	if len(disputed) > 0 {
-		c.Notef("fleet: using the signed labels of %s, which differ at the plane; see fleet team status", phrase.Names(disputed))
+		c.Notef("fleet: using the team's signed labels for %s, which differ from those at the plane; see fleet team status", phrase.Names(disputed))
 	}
 	if len(unsigned) > 0 {
-		c.Notef("fleet: using the plane's labels of %s, because the team has signed none; fleet label signs them", phrase.Names(unsigned))
+		c.Notef("fleet: using the plane's labels for %s, because the team has not signed any; fleet label signs them", phrase.Names(unsigned))
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func parseColumns(flag, names string) ([]column, error) {
 		value := columnValue(name)
 		if value == nil {
 			known := strings.Join(slices.Sorted(maps.Keys(plainColumns)), ", ")
-			return nil, fault.Usagef("%s: there is no column %q", flag, name).WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", known)
+			return nil, fault.Usagef("%s: unknown column %q", flag, name).WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", known)
 		}
 		columns = append(columns, column{name: name, value: value})
 	}

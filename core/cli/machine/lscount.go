@@ -62,7 +62,7 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 		group.Present++
 	}
 	if mc.memory > maxGroupBytes {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the machines have too many different values to count").
+		return fault.New(fault.Failure, wire.CodeTooLarge, "too many distinct values to count").
 			WithHint("select fewer machines, or list the values with -o")
 	}
 	return nil

@@ -54,7 +54,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	}
 	err := s.askPlane(first)
 	if err != nil && first.Err() != nil && ctx.Err() == nil {
-		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane has not answered within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
+		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
 	}
 	if err != nil {
 		return err
@@ -238,6 +238,6 @@ func (s *survey) readImages(ctx context.Context) {
 // noteUnread keeps the overview from claiming more than it has seen.
 func (s *survey) noteUnread(what string) {
 	if !s.call.WantsJSON() {
-		s.call.Notef("fleet: cannot tell %s", what)
+		s.call.Notef("fleet: cannot determine %s", what)
 	}
 }

@@ -32,7 +32,7 @@ func showCommand() *command.Command {
 		Name:       "show",
 		Args:       "MACHINE",
 		Summary:    "show what the plane knows about a machine",
-		Help:       "For the ID of a deleted machine, fleet shows who deleted it and when, and when its credential was last used. The exit code is then 5.",
+		Help:       "Given the ID of a deleted machine, fleet shows who deleted it and when, and when its credential was last used. The exit code is then 5.",
 		Flags:      command.JSONFlags(false),
 		Min:        1,
 		Max:        1,
@@ -188,10 +188,10 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 		}
 	}
 	if usedOldBearer(m) {
-		cred += "; since the last check, somebody used the machine's old bearer token instead of its certificate"
+		cred += "; since the last check-in, someone used the machine's old bearer token instead of its certificate"
 	}
 	if phrase.UsedOldGeneration(m) {
-		cred += "; since the last check, somebody used an older generation of the credential"
+		cred += "; since the last check-in, someone used an older generation of the credential"
 	}
 	row("credential", "%s", cred)
 	if words := agentWords(m.Agent); words != "" {
@@ -214,7 +214,7 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	}
 	if m.CloneSuspected {
 		row("clone", "two machines use this credential, probably from a copied disk. Run fleet rotate %s.", m.ID)
-		w.Printf("%-12s %s\n", "", "The first machine to check in keeps the credential. Install the other one again.")
+		w.Printf("%-12s %s\n", "", "The first machine to check in keeps the credential. Reinstall the other one.")
 	}
 	return flush()
 }

@@ -27,14 +27,14 @@ func transferCommand() *command.Command {
 	return &command.Command{
 		Name:    "transfer",
 		Args:    "MACHINE…|SELECTOR --to PERSON",
-		Summary: "give machines to another person",
-		Help: `The credential, name and labels of a machine stay. Its signers stay too, until the new owner
-replaces them with fleet signers. A member can transfer their own machines, and an operator
-or owner can transfer all machines. The plane cancels orders that wait for a machine, unless you
-add --keep-orders.`,
+		Summary: "transfer machines to another user",
+		Help: `The machine keeps its credential, name and labels. It also keeps its signers until the new owner
+replaces them with fleet signers. Members can transfer their own machines; operators and owners
+can transfer any machine. The plane cancels the machine's waiting orders, unless you add
+--keep-orders.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.to, "to", "", "`PERSON` who becomes the owner"),
-			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the waiting orders of the machines"),
+			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the machines' waiting orders"),
 		).With(transferSpec.Flags()...),
 		Max: -1,
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),

@@ -30,11 +30,11 @@ func waitCommand() *command.Command {
 		Name:    "wait",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "wait until a machine reaches a state",
-		Help: `A machine is ready if it is present, its agent runs, and nothing blocks work. Selectors are
-evaluated once, at the start. If --timeout ends first, the exit code is 8.
+		Help: `A machine is ready when it is present, its agent is running, and nothing blocks work. Selectors
+are evaluated once, at the start. If --timeout expires first, the exit code is 8.
 
-With --for ready, fleet asks a blocked machine to run its probes again, if you manage that machine.
-After a restart or an update, only the new agent's probes count.`,
+With --for ready, fleet asks a blocked machine to rerun its probes, provided that you manage
+that machine. After a restart or an update, only the new agent's probe results count.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.state, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),

@@ -99,7 +99,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			return
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
-			m.Say(up, fmt.Sprintf("%s is not updated to %s automatically: %s", name, up.To, up.Detail))
+			m.Say(up, fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.To, up.Detail))
 			return
 		default:
 			up.State = wire.UpdateFailed
@@ -162,7 +162,7 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 	}
 	if keyring.NeedsTouch(key) {
 		release()
-		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "only fleet update asks you to touch your security key")
+		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "this update needs a touch of your security key, which only fleet update prompts for")
 	}
 	return key, release, nil
 }

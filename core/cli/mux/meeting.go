@@ -23,5 +23,5 @@ func joinAtDepot(ctx context.Context, m *wire.MeetingPass) (net.Conn, error) {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return stream, err
 	}
-	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot", m.Name)
+	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not connected to the depot", m.Name)
 }

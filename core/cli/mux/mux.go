@@ -15,10 +15,10 @@ func Command(b installenv.Build, runFor RunFor) *command.Command {
 	return &command.Command{
 		Name:    "mux",
 		Summary: "manage shared SSH connections",
-		Help: "A command that connects to a machine from a terminal starts a background process. That process keeps the SSH " +
-			"connection for the next commands, and ends after ten idle minutes. Without a terminal, for example under cron, a " +
-			"command uses that process if it is running, but does not start it. --no-mux turns sharing off for one command. The process also " +
-			"updates machines; see fleet help updates.",
+		Help: "When you connect to a machine from a terminal, fleet starts a background process that keeps the SSH connection open for" +
+			" later commands. The process exits after ten idle minutes. Without a terminal, for example under cron, commands use the " +
+			"process if it is running but do not start it. --no-mux turns sharing off for one command. The process also updates " +
+			"machines; see fleet help updates.",
 		Sub: []*command.Command{serveCommand(b, runFor), startCommand(), statusCommand(), stopCommand()},
 	}
 }

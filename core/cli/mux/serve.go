@@ -44,7 +44,7 @@ func serveCommand(b installenv.Build, runFor RunFor) *command.Command {
 	var socket string
 	return &command.Command{
 		Name:    "serve",
-		Summary: "run until standard input ends; with --shared, run until idle for ten minutes",
+		Summary: "run until standard input is closed; with --shared, run until idle for ten minutes",
 		Hidden:  true,
 		Flags:   command.Flags{command.String(&socket, "shared", "", "listen on `SOCKET`, and serve all fleet commands of this user")},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -266,6 +266,6 @@ func (e *muxEnv) recordAddress(plane, machine string, id wire.Identity) {
 		return
 	}
 	if _, err := p.Machines().LearnAddress(machine, id); err != nil {
-		e.Notef("cannot record the order address: %v", err)
+		e.Notef("cannot record the machine's encryption key: %v", err)
 	}
 }

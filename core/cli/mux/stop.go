@@ -33,7 +33,7 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	case !m.Running:
 		c.Notef("no shared connections")
 	case clients > 0:
-		c.Notef("stopped; %s again automatically", phrase.Count(clients, "client connects", "clients connect"))
+		c.Notef("stopped; %s automatically", phrase.Count(clients, "client will reconnect", "clients will reconnect"))
 	default:
 		c.Notef("stopped")
 	}

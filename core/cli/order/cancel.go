@@ -31,27 +31,30 @@ func cancelCommand(via reach.Reach) *command.Command {
 		Name:    "cancel",
 		Args:    "ORDER",
 		Summary: "cancel an order or a batch",
-		Help: `fleet cancels the orders that wait. Orders that their machines have claimed go on, and the exit
-code is then 9. fleet also tells the machines that SSH reaches, so that they refuse a cancelled
-order even if the plane delivers it.
+		Help: `fleet cancels the orders that are still waiting. Orders that a machine has already claimed
+continue, and the exit code is then 9. fleet also notifies the machines it can reach over SSH,
+so that they refuse a cancelled order even if the plane delivers it.
 
-With --running, fleet also signs a request to end those orders, which the machines fetch from
-the plane. A machine obeys if you are one of its signers: the whole job gets SIGTERM, and
-SIGKILL ten seconds later. fleet waits up to 20 seconds, and then prints for each order whether
-it has ended, or whether the request was sent, accepted or refused. The exit code is 0 if all
-orders have ended, 8 if some have yet to end, and 9 if a request was refused or cannot be sent.
+With --running, fleet also signs a request to stop the claimed orders, which the machines fetch
+from the plane. A machine honors the request if you are one of its signers: it sends SIGTERM to
+the whole job, then SIGKILL ten seconds later. fleet waits up to 20 seconds, then prints for
+each order whether it has stopped, or whether the request was sent, accepted or refused. The
+exit code is 0 if all orders have stopped, 8 if some are still running, and 9 if a request was
+refused or could not be sent.
 
-If a full member cancels the batch of a version, fleet signs that the version is not good.
+When a member with full access cancels the batch for a release version, fleet signs a record
+that the version is not good.
 
-If an order has --undo, the first request starts the undo, and a second one ends the undo.
+If an order has --undo, the first request starts the undo script, and a second request stops it.
 
-Once all orders of a batch have ended, fleet frees its files in the built-in depot. In a team, they
-stay for fleet order retry --cancelled, until you cancel the batch once more.`,
+Once all orders in a batch have finished, fleet frees the batch's files in the built-in depot.
+In a team, the files are kept for fleet order retry --cancelled until you cancel the batch a
+second time.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.running, "running", "also end the orders that run"),
+			command.Bool(&opts.running, "running", "also stop running orders"),
 			batchFormFlag(&opts.asBatch),
 			keyring.Flag(&opts.signKey),
 		),
@@ -103,9 +106,9 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 func freeCancelled(ctx context.Context, client *batch.Client, found *batch.Found) {
 	freed, err := client.FreeCancelled(ctx, found)
 	if err != nil {
-		client.Progress.Notef("fleet: the files of the batch stay in the depot for now: %s", err)
+		client.Progress.Notef("fleet: the batch's files remain in the depot for now: %s", err)
 	} else if freed > 0 {
-		client.Progress.Notef("fleet: freed the files of the batch in the depot")
+		client.Progress.Notef("fleet: freed the batch's files in the depot")
 	}
 }
 
@@ -123,10 +126,10 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 		signed, err = book.SignCancel(ctx, b, cancelled)
 	}
 	if err != nil {
-		c.Notef("fleet: cannot sign that %s is not good: %s", what, err)
-		c.Notef("fleet: its machines may catch up with no version until a full member runs: %s", command.Quote("fleet", "order", "cancel", name))
+		c.Notef("fleet: cannot mark %s as not good: %s", what, err)
+		c.Notef("fleet: its machines may not catch up to any version until a member with full access runs: %s", command.Quote("fleet", "order", "cancel", name))
 	} else if signed {
-		c.Notef("fleet: %s is not good now, so no machine catches up with it; to go on with it: %s", what, command.Quote("fleet", "order", "retry", name, "--cancelled"))
+		c.Notef("fleet: %s is now marked as not good, so no machine will catch up to it; to resume the rollout: %s", what, command.Quote("fleet", "order", "retry", name, "--cancelled"))
 	}
 	return signed
 }
@@ -134,8 +137,8 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 // cancelOrder cancels a single order that waits.
 func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
-	stop := remedy.Remove("to end it", "order", "cancel", "--running", name).
-		Destroying("the unfinished work of that order")
+	stop := remedy.Remove("to stop it", "order", "cancel", "--running", name).
+		Destroying("the order's unfinished work")
 	if o.State == wire.OrderRunning {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithSteps(stop)
 	}

@@ -71,7 +71,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 	orders = slices.DeleteFunc(slices.Clone(orders), func(r wire.OrderRecord) bool { return r.State != wire.OrderCancelled })
 	machines, err := finder.Machines(orders)
 	if err != nil {
-		cmdflags.Verbosef(c.Call, "cannot tell the machines: %v", err)
+		cmdflags.Verbosef(c.Call, "cannot notify the machines: %v", err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, cancelWithin)
@@ -87,7 +87,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 		}
 		group.Go(func() error {
 			if err := links.Cancel(ctx, fanout.Alone(c, m), orders[i].ID); err != nil {
-				cmdflags.Verbosef(c.Call, "cannot tell %s: %v", m.Label(), err)
+				cmdflags.Verbosef(c.Call, "cannot notify %s: %v", m.Label(), err)
 				return nil
 			}
 			told.Add(1)
@@ -96,6 +96,6 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 	}
 	group.Wait()
 	if n := int(told.Load()); n > 0 && !c.WantsJSON() {
-		c.Notef("fleet: told %d of %s over SSH", n, phrase.Count(len(machines), "machine", "machines"))
+		c.Notef("fleet: notified %d of %s over SSH", n, phrase.Count(len(machines), "machine", "machines"))
 	}
 }

@@ -37,7 +37,7 @@ func adviseCorrection(c *command.Call, report *fanout.Report, batch string) {
 	}
 	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
 	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrection(id))
-	c.Notef("if you change the command or a script, add all its other flags and arguments to: %s%s", cancelFirst(report, batch), start)
+	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelFirst(report, batch), start)
 }
 
 // cancelFirst keeps the old script from the machines that still wait.

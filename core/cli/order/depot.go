@@ -57,7 +57,7 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 		return true, err
 	}
 	follow.NoteFailure(c.Call, one.Label(), err)
-	c.Notef("fleet: trying SSH again")
+	c.Notef("fleet: retrying over SSH")
 	return false, nil
 }
 
@@ -80,11 +80,11 @@ func (r outputReader) addOutputHint(err error, one *fanout.One, order string) er
 	case errors.Is(err, follow.ErrNotUploaded):
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
 			WithSteps(
-				remedy.Fix("a machine repeats a failed upload for about a week"),
-				remedy.Look("to get the output that stays on it", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
+				remedy.Fix("machines retry a failed upload for about a week"),
+				remedy.Look("to read the output stored on the machine", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
 			)
 	case r.depot != nil && f.Code == "no_destination":
-		return f.AddSteps(remedy.Look("the depot works only if this computer has the machine's address for orders", "help", "host", "audience"))
+		return f.AddSteps(remedy.Look("the depot works only if this workstation has the machine's encryption key", "help", "host", "audience"))
 	case r.depot != nil:
 		return localstate.DepotFault(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:

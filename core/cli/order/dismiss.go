@@ -23,18 +23,19 @@ func dismissCommand() *command.Command {
 	return &command.Command{
 		Name:    "dismiss",
 		Args:    "ORDER…|--all",
-		Summary: "say that failed orders need no more attention",
-		Help: `The dismissal holds for all your colleagues, and the audit log records it. The orders keep their
-results and their output, and you can still retry them. A limited key and a token cannot dismiss.`,
+		Summary: "mark failed orders as needing no more attention",
+		Help: `A dismissal applies to all your colleagues and is recorded in the audit log. The orders keep
+their results and output, and you can still retry them. Limited keys and tokens cannot dismiss
+orders.`,
 		Max:   -1,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss all that fleet order ls --unresolved lists")),
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss everything that fleet order ls --unresolved lists")),
 		Run:   factory.Run(opts.run),
 	}
 }
 
 func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all == (len(c.Args) > 0) {
-		return fault.Usagef("name the orders, or give only --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
+		return fault.Usagef("specify either orders or --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
 	}
 	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {

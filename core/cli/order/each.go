@@ -11,11 +11,12 @@ import (
 )
 
 // eachHelp explains the flags of eachOptions in FilesTopic.
-const eachHelp = `--each DIR gives each machine only DIR/NAME, a file or a directory of up to 127 KiB, at the path
-$FLEET_EACH. It needs no depot. A machine without an entry is named, and gets no order. So is one
-that has not joined yet, unless you add --with-each, and one with the label unconfirmed.
-DIR/KEY=VALUE is for all machines with that signed label. A machine's own entry wins, and two
-matching labels are an error.`
+const eachHelp = `--each DIR sends each machine only its own per-machine file, DIR/NAME, which appears at the path
+$FLEET_EACH. It can be a file or a directory of up to 127 KiB, and does not require a depot.
+fleet reports machines that have no such file, and sends them no order. It also skips machines
+that have not joined yet, unless you add --with-each, and machines with the label unconfirmed.
+DIR/KEY=VALUE applies to all machines with that signed label. A machine's own file takes
+precedence, and two matching labels are an error.`
 
 // eachOptions holds the flags for what differs between machines.
 type eachOptions struct {
@@ -26,7 +27,7 @@ type eachOptions struct {
 
 func (o *eachOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.dir, "each", "", "bring `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
+		command.String(&o.dir, "each", "", "send `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
 		batchcmd.WithEachFlag(&o.withEach),
 	}
 }
@@ -47,10 +48,10 @@ func (o *eachOptions) addTo(job *batch.Job) (err error) {
 	job.Each = dir.Source(job.Work.Each)
 	for _, path := range job.Files.Paths() {
 		if filepath.Base(path) == string(job.Work.Each) {
-			return fault.Usagef("--each and --file both have the last name %s", string(job.Work.Each))
+			return fault.Usagef("--each and --file have the same base name %s", string(job.Work.Each))
 		}
 		if dir.IsIn(path) {
-			return fault.Usagef("--file %s would bring all entries of --each to every machine", path)
+			return fault.Usagef("--file %s would send all per-machine files from --each to every machine", path)
 		}
 	}
 	return nil
@@ -64,11 +65,11 @@ func (o *eachOptions) addToRetry(jobs []batch.Job) error {
 		job.WithEach = o.withEach
 		switch name := job.Work.Each; {
 		case job.Work.Release != nil:
-			return fault.New(fault.Refused, "release_unknown", "the batch belongs to the release %s, but the plane does not say so", job.Work.Release.Name)
+			return fault.New(fault.Refused, "release_unknown", "the batch belongs to the release %s, but the plane does not list it as part of that release", job.Work.Release.Name)
 		case name == "" && o.dirSet:
-			return fault.Usagef("the batch had no --each")
+			return fault.Usagef("the original batch did not use --each")
 		case name != "" && o.dir == "":
-			return fault.Usagef("the batch had --each").WithSteps(remedy.Fix("fleet does not store the entries, so give their directory again"))
+			return fault.Usagef("the original batch used --each").WithSteps(remedy.Fix("fleet does not store per-machine files, so pass their directory again"))
 		case name != "":
 			job.Each = batch.EachDir(o.dir).Source(name)
 		}

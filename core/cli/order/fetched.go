@@ -35,7 +35,7 @@ type destination struct {
 }
 
 func (d *destination) flag() command.Flag {
-	return command.String(&d.dir, "to", "", "store the files of --fetch in `DIR`/MACHINE").SetOnCommandLine(&d.typed)
+	return command.String(&d.dir, "to", "", "save the files from --fetch in `DIR`/MACHINE").SetOnCommandLine(&d.typed)
 }
 
 func (opts *runOptions) checkDestination(c *command.Call) error {
@@ -46,7 +46,7 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 	case len(opts.fetch) == 0:
 		return fault.Usagef("--to needs --fetch")
 	case opts.detach || opts.release.set || c.WantsJSON():
-		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").WithSteps(remedy.Fix("store the files afterwards with fleet order output --to"))
+		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").WithSteps(remedy.Fix("save the files afterwards with fleet order output --to"))
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, members []batch.Member, dir string, ran error) error {
 	someWait, err := storeEnded(ctx, c, client, id, members, dir)
 	if someWait || err != nil {
-		c.Notef("fleet: to ask the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
+		c.Notef("fleet: to try the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
 	var exit *command.Exit
 	onlyWaits := someWait && errors.As(ran, &exit) && exit.Status == fault.NotYet
@@ -65,7 +65,7 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client
 	case ran == nil, onlyWaits:
 		return err
 	case !errors.As(err, &exit): // otherwise each machine's cause is printed
-		c.Notef("fleet: cannot store the files: %s", fault.Of(err).Msg)
+		c.Notef("fleet: cannot save the files: %s", fault.Of(err).Msg)
 	}
 	return ran
 }
@@ -99,7 +99,7 @@ func ordersOfMembers(orders []wire.OrderRecord, members []batch.Member) []wire.O
 // storeFetched runs fleet order output --to.
 func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, dir string) error {
 	if r.depot == nil {
-		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithSteps(remedy.Look("", "help", "depot"))
+		return fault.New(fault.Refused, "no_depot", "--to requires the depot that the order uploaded its files to").WithSteps(remedy.Look("", "help", "depot"))
 	}
 	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
@@ -141,7 +141,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 			name = one.ID
 		}
 		if !isPlainName(name) {
-			return fanout.Outcome{}, errors.New("the plane has sent an invalid machine ID")
+			return fanout.Outcome{}, errors.New("the plane sent an invalid machine ID")
 		}
 		words, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
 		return fanout.Outcome{Words: words}, localstate.DepotFault(err)
@@ -155,7 +155,7 @@ func isPlainName(name string) bool { return wire.IsOrderID(name) }
 // storeArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
 func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
 	if !source.Reaches(one.Machine) {
-		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files, because this computer lacks the machine's address for orders").
+		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files: this workstation does not have the machine's encryption key").
 			WithSteps(
 				localstate.PullStep,
 				remedy.Look("", "help", "host", "audience"),
@@ -175,7 +175,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if errors.Is(err, follow.ErrNotUploaded) {
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
 			WithSteps(
-				remedy.Fix("only an order with --fetch uploads files; a large upload may need more time"),
+				remedy.Fix("only orders with --fetch upload files, and a large upload may take more time"),
 				remedy.Fix("after a restore, fetch them again with a new --id"),
 			)
 	}
@@ -184,22 +184,22 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	}
 	failed := strings.Join(contents.Failed, "; ")
 	if failed != "" && contents.Files == 0 {
-		return "", fmt.Errorf("the machine has packed no file: %s", failed)
+		return "", fmt.Errorf("the machine could not pack any files: %s", failed)
 	}
 	differing, err := mergeTree(unfinished, dir)
 	if err != nil {
 		return "", err
 	}
 	if len(differing) > 0 {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "a file exists already with other content, and stays: %s", phrase.Names(differing)).
-			WithSteps(remedy.Fix("fleet has stored the rest; remove the file, or give fleet order output another directory"))
+		return "", fault.New(fault.Refused, wire.CodeConflict, "did not overwrite existing files with different content: %s", phrase.Names(differing)).
+			WithSteps(remedy.Fix("the other files were saved; remove the existing files, or run fleet order output with another directory"))
 	}
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))
 	}
 	words = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)
 	if failed != "" {
-		return "", fmt.Errorf("the machine could not pack everything: %s; stored %s", failed, words)
+		return "", fmt.Errorf("the machine could not pack all files: %s; stored %s", failed, words)
 	}
 	return words, nil
 }

@@ -42,7 +42,7 @@ func (o *orderOptions) scriptFlag() command.Flag {
 }
 
 func (o *orderOptions) fetchFlag() command.Flag {
-	return command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, if any; fleet run and order output store it with --to")
+	return command.Strings(&o.fetch, "fetch", "fetch `PATH` after the command, if any; save it with --to on fleet run or order output")
 }
 
 // flags returns the flags. "timeout" is the default time limit.
@@ -54,16 +54,16 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 			keyring.Flag(&o.signKey),
 		},
 		command.Flags{
-			command.Strings(&o.files, "file", "bring the local file or directory `PATH` to the machine, through the depot"),
+			command.Strings(&o.files, "file", "send the local file or directory `PATH` to the machine through the depot"),
 			o.fetchFlag(),
 		}.With(o.each.flags()...).For("files"),
 		o.phases.flags().For("verification"),
 		o.pacing.Flags().For("pacing"),
 		batchcmd.WindowFlags(&o.window).With(
-			command.String(&o.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
-			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
-			command.Bool(&o.repair, "repair", "start beside hung and --alone orders, and although disk or memory is low"),
-		).For("the start"),
+			command.String(&o.replaces, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
+			command.Bool(&o.alone, "alone", "run only when nothing else is running on the machine"),
+			command.Bool(&o.repair, "repair", "start even while hung or --alone orders are running, or disk or memory is low"),
+		).For("scheduling"),
 		slices.Concat(o.workDir.Flags(), o.values.flags()).With(
 			command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet),
 		).For("the command"),
@@ -79,7 +79,7 @@ func (o *orderOptions) check() error {
 	case o.scriptSet && o.script == "":
 		return fault.Usagef("--script is empty")
 	case o.script == "-" && (o.values.input.Send || o.values.variables.ReadsStdin()):
-		return fault.Usagef("--script - reads standard input, so -i and --env-file - cannot")
+		return fault.Usagef("cannot use --script - with -i or --env-file -, because they all read standard input")
 	case o.timeout > 0 && o.timeout < time.Second:
 		return fault.Usagef("--timeout must be at least 1s")
 	case slices.Contains(o.files, "") || slices.Contains(o.fetch, ""):
@@ -87,7 +87,7 @@ func (o *orderOptions) check() error {
 	case len(o.fetch) > wire.MaxOrderFetch:
 		return fault.Usagef("too many paths for --fetch: %d (limit %d)", len(o.fetch), wire.MaxOrderFetch)
 	case o.repair && o.alone:
-		return fault.Usagef("--repair and --alone exclude each other")
+		return fault.Usagef("cannot use --repair with --alone")
 	}
 	if err := o.phases.check(o.repair); err != nil {
 		return err
@@ -186,7 +186,7 @@ type valueOptions struct {
 }
 
 func (o *valueOptions) flags() command.Flags {
-	return o.variables.Flags().With(o.input.Flags("put standard input into the order")...)
+	return o.variables.Flags().With(o.input.Flags("include standard input in the order")...)
 }
 
 func (o *valueOptions) read(c *command.Call) (batch.Values, error) {

@@ -44,13 +44,13 @@ func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
-		allowed = remedy.Look("to see them", "team", "status")
+		allowed = remedy.Look("to list them", "team", "status")
 	}
 	if err != nil {
-		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was left (%s): %w", wire.OrderNotAllowed, err).
+		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was submitted (%s): %w", wire.OrderNotAllowed, err).
 			WithSteps(
 				allowed,
-				remedy.Fix("if a machine allows your key more than the team does, add --detach to skip this check"),
+				remedy.Fix("if the machine grants your key more access than the team does, add --detach to skip this check"),
 			)
 	}
 	return nil

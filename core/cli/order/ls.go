@@ -36,33 +36,33 @@ type listOptions struct {
 
 func listCommand() *command.Command {
 	opts := new(listOptions)
-	return &command.Command{Name: "ls", Summary: "list orders, the latest first",
-		Help: `You see the orders that you submitted and those for your machines. An owner of the plane sees
-all orders. The plane keeps an order for 30 days after it has ended.
+	return &command.Command{Name: "ls", Summary: "list orders, newest first",
+		Help: `You see the orders that you submitted and the orders for your machines. The plane's owners see
+all orders. The plane keeps an order for 30 days after it finishes.
 
-A terminal shows the latest 50 orders, or all orders of a --batch. A pipe, --json and --jsonl get
-all orders. --limit chooses another number.
+On a terminal, fleet shows the latest 50 orders, or all orders in a --batch. In a pipe, or with
+--json or --jsonl, it prints all orders. Use --limit to change the number.
 
-STATE names in parentheses what an order waits for, or why it did not run. COMMAND names in
-parentheses an order that is no plain command, such as a release or an update.
+STATE shows in parentheses what an order is waiting for, or why it did not run. COMMAND uses
+parentheses for orders that are not plain commands, such as releases and updates.
 
---batch lists the current order of each machine in a batch. --failed lists the orders that
-ended without success and were not cancelled, unless a retry has succeeded. --unresolved also
-leaves out the failures that are dismissed, or that no longer matter.
+--batch lists each machine's current order in a batch. --failed lists orders that finished
+unsuccessfully and were not cancelled, unless a retry succeeded. --unresolved also omits
+failures that were dismissed or no longer matter.
 
-BY is the person or the job. With --machine or --batch, a team with a depot also sees the commands
-of colleagues, and BY is the member whose key has signed the order.
+BY is the user or job that submitted the order. In a team with a depot, --machine and --batch
+also show colleagues' commands, and BY is the member whose key signed the order.
 
-With --watch, fleet redraws the list on a terminal. Otherwise it prints an order again whenever
-it changes.`,
+With --watch, fleet redraws the list on a terminal. Otherwise it prints each order again
+whenever it changes.`,
 		Flags: append(append(command.ListFlags(),
 			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
-			command.String(&opts.batch, "batch", "", "only orders of the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
-			command.Bool(&opts.failed, "failed", "only orders that have failed"),
+			command.String(&opts.batch, "batch", "", "only orders in the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
+			command.Bool(&opts.failed, "failed", "only failed orders"),
 			command.Bool(&opts.unresolved, "unresolved", "only failed orders that need attention"),
 			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").SetAnywhere(&opts.machineSet),
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
-			command.String(&opts.since, "since", "", "only orders that were submitted since `TIME`: 24h, or 2026-01-31"),
+			command.String(&opts.since, "since", "", "only orders submitted since `TIME`: 24h, or 2026-01-31"),
 			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
 			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags()...),
 		Run: factory.Run(opts.run)}
@@ -73,13 +73,13 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, Failed: opts.failed || opts.unresolved}
 	switch {
 	case opts.machineSet && selected:
-		return f, fault.Usagef("--machine and selectors exclude each other")
+		return f, fault.Usagef("cannot use --machine with a selector")
 	case opts.submitterSet && wire.CheckName(f.Submitter) != nil:
 		return f, fault.Usagef("--submitter %q: %s", f.Submitter, wire.ErrName)
 	case opts.limit < 0:
 		return f, fault.Usagef("--limit must be at least 0")
 	case opts.watch && c.JSON:
-		return f, fault.Usagef("--watch and --json exclude each other").WithSteps(remedy.Fix("use --jsonl"))
+		return f, fault.Usagef("cannot use --watch with --json").WithSteps(remedy.Fix("use --jsonl"))
 	}
 	since, err := planeops.ParseSinceFilter(opts.since, time.Now())
 	if err != nil {
@@ -94,9 +94,9 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	case err != nil:
 		return f, err
 	case ref.Machine != "":
-		return f, fault.Usagef("--batch takes no machine; use --machine")
+		return f, fault.Usagef("--batch does not accept a machine name; use --machine")
 	case ref.Person != "" && opts.submitterSet:
-		return f, fault.Usagef("--batch PERSON:ID and --submitter exclude each other")
+		return f, fault.Usagef("cannot use --batch PERSON:ID with --submitter")
 	}
 	f.Batch = ref.Id
 	f.Submitter = cmp.Or(ref.Person, f.Submitter)
@@ -153,7 +153,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if more && !opts.limitSet {
-		c.Notef("these are the latest %d orders; for more, add --limit N, or --limit 0 for all", list.limit)
+		c.Notef("showing the latest %d orders; for more, add --limit N, or --limit 0 for all", list.limit)
 	}
 	return out.finish()
 }

@@ -25,22 +25,23 @@ func outputCommand(via reach.Reach) *command.Command {
 	var to string
 	var toGiven, group bool
 	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
-		Help: `fleet gets the output from the machine over SSH, or else from the depot (fleet help depot). If
-the command still runs, fleet follows its output until the end. An interrupt ends only this
-command.
+		Help: `fleet reads the output from the machine over SSH, or otherwise from the depot (fleet help
+depot). If the command is still running, fleet follows its output until it exits. Interrupting
+fleet does not stop the order.
 
-For a batch, each line starts with the name of its machine. fleet skips the orders that have
-not started. The exit code is 3 if it cannot get the output of some machines. --json and --jsonl
-always have this form, and need the plane. Their results are those of reading the output.
+For a batch, each line starts with the machine's name, and orders that have not started are
+skipped. The exit code is 3 if fleet cannot get the output from some machines. --json and
+--jsonl always use the batch format, and require the plane. Their results say whether the output
+could be read.
 
-With --to, fleet prints no output. It stores the files that --fetch has brought back, in the
-directory DIR/MACHINE for each machine. It adds to a directory that exists, and replaces nothing:
-a file that is there with other content is an error.
+With --to, fleet prints no output. Instead, it saves the files from --fetch in DIR/MACHINE for
+each machine. It adds to an existing directory but never overwrites: an existing file with
+different content is an error.
 
-With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
-that of other sessions: see fleet help attach.`,
+With MACHINE/ID and SSH access, fleet does not need the plane. The machine keeps order output as
+long as any other session output: see fleet help attach.`,
 		Flags: command.JSONFlags(true).With(
-			command.String(&to, "to", "", "store the fetched files below `DIR`").SetOutsideConfig(&toGiven),
+			command.String(&to, "to", "", "save the fetched files under `DIR`").SetOutsideConfig(&toGiven),
 			fanout.GroupFlag(&group),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -184,16 +185,16 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 		return nil, batch.MayHaveRun(unsure[0])
 	}
 	if len(unsure) > 0 {
-		c.Notef("fleet: %s may have run; the plane was restored, and their machines have not said", phrase.Count(len(unsure), "order", "orders"))
+		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet", phrase.Count(len(unsure), "order", "orders"))
 	}
 	switch skipped := len(found.Orders) - len(started) - len(unsure); {
 	case len(started) > 0 && skipped > 0:
 		c.Notef("fleet: %s not started", phrase.Count(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
-		return nil, fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithSteps(remedy.Look("", "order", "wait", found.Name))
+		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.Name).WithSteps(remedy.Look("", "order", "wait", found.Name))
 	default:
-		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order of the batch %s has run", found.Name)
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.Name)
 	}
 	return started, nil
 }
@@ -234,5 +235,5 @@ func noOutput(o wire.OrderRecord) error {
 	case o.StartedAt == nil:
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.OrderState(o))
 	}
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the machine has removed the output of the order %s", name)
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the machine no longer has the output of the order %s", name)
 }

@@ -13,16 +13,20 @@ import (
 )
 
 // phasesHelp explains the flags of phaseOptions in RolloutsTopic.
-const phasesHelp = `With --verify, --soak, --undo, --within or --reboot, the machine proves that the change has worked.
-After the command, and after the reboot, it must reach the plane again and pass --verify, which is
-tried every 5 seconds. It has --within for both. Then --verify must keep passing for --soak, and the
-machine must reach the plane once more. With --undo or --reboot, the soak takes 15 seconds unless
-you choose another time, and at least one second. If anything fails, the machine runs --undo by
-itself and verifies again, with FLEET_UNDONE=1; for a release, the check of the previous version
-decides. The order then fails with the code undone, undo_failed or, without
---undo, unverified. It goes on after a power cut. Both scripts get the files and variables of the
-order, and the arguments of --script. These flags imply --max-failed 1. --reboot implies --alone,
-needs root or sudo without a password, and waits up to 15 minutes for programs that block shutdowns.`
+const phasesHelp = `With --verify, --soak, --undo, --within or --reboot, the machine checks that the change worked.
+After the command and any reboot, it must reach the plane again and pass --verify, both within
+the --within time. --verify is retried every 5 seconds. It must then keep passing for the --soak
+time, and the machine must reach the plane once more. With --undo or --reboot, the soak defaults
+to 15 seconds and lasts at least one second.
+
+If any step fails, the machine runs --undo automatically and verifies again with FLEET_UNDONE=1.
+For a release, it uses the previous version's health check for that. The order then fails with
+the code undone or undo_failed, or with unverified if there is no --undo. This process resumes
+after a power failure.
+
+Both scripts receive the order's files and variables, and the arguments of --script. These flags
+imply --max-failed 1. --reboot implies --alone, requires root or passwordless sudo, and waits up
+to 15 minutes for programs that block shutdown.`
 
 // phaseOptions holds the flags for wire.OrderPhases.
 type phaseOptions struct {
@@ -35,7 +39,7 @@ type phaseOptions struct {
 
 func (o *phaseOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` then passes on the machine").SetAnywhere(&o.verifySet),
+		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` passes on the machine afterwards").SetAnywhere(&o.verifySet),
 		command.Duration(&o.within, "within", wire.DefaultWithin, "give the machine `D` to reach the plane again and to pass --verify").SetAnywhere(&o.withinSet),
 		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D` (default: 15s with --undo or --reboot)").SetAnywhere(&o.soakSet),
 		command.String(&o.undo, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").SetAnywhere(&o.undoSet),
@@ -51,13 +55,13 @@ func (o *phaseOptions) given() bool {
 func (o *phaseOptions) check(repair bool) error {
 	switch {
 	case o.verifySet && (o.verify == "" || o.verify == "-"), o.undoSet && (o.undo == "" || o.undo == "-"):
-		return fault.Usagef("--verify and --undo need the name of a file")
+		return fault.Usagef("--verify and --undo need a file name")
 	case o.within < time.Second:
 		return fault.Usagef("--within must be at least 1s")
 	case o.soak < 0 || max(o.within, o.soak) > wire.MaxPhaseTime:
 		return fault.Usagef("--within and --soak can be at most %.0fh", wire.MaxPhaseTime.Hours())
 	case o.reboot && repair:
-		return fault.Usagef("--repair and --reboot exclude each other")
+		return fault.Usagef("cannot use --repair with --reboot")
 	}
 	return nil
 }
@@ -78,8 +82,8 @@ func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte
 		phases.SoakS = max(phases.SoakS, 1) // in an order, 0 chooses the default
 	}
 	if len(work.Script)+len(input)+phases.Size() > wire.MaxOrderInput {
-		return fault.Usagef("the scripts and the input are longer than %d KiB together, the limit for an order", wire.MaxOrderInput>>10).
-			WithSteps(remedy.Fix("bring large data with --file"))
+		return fault.Usagef("the scripts and input together exceed the limit of %d KiB per order", wire.MaxOrderInput>>10).
+			WithSteps(remedy.Fix("send large data with --file"))
 	}
 	work.Phases = phases
 	work.Alone = work.Alone || o.reboot

@@ -20,13 +20,16 @@ import (
 )
 
 // releaseHelp explains --release in RolloutsTopic.
-const releaseHelp = `With --release, the team remembers the run, and machines that return or come later catch up with
-it (fleet help release). It selects only by names and by the labels that the team has signed. A
-version never changes, but giving it again adds entries of --each and missing orders. A new version
-without --each keeps the previous entries. In an upgraded team, the machines outside the selection
-keep their versions, unless you add --only. fleet first prints what changes on each machine, and
---dry-run stops there. A limited key cannot publish a version that a member has taken back, as long
-as the depot remembers that version. In an upgraded team, it remembers at least the last 40 changes.`
+const releaseHelp = `With --release, the team records the run as a release, and machines that come back online or
+join later catch up to it (fleet help release). A release selects machines only by name and by
+labels that the team has signed. A version is immutable, but publishing it again adds new
+per-machine files (--each) and missing orders. A new version without --each keeps the previous
+per-machine files.
+
+In an upgraded team, machines outside the selection keep their versions, unless you add --only.
+fleet first prints what will change on each machine; --dry-run stops there. A limited key cannot
+publish a version that a member has rolled back, as long as the depot still has a record of that
+version. In an upgraded team, the depot keeps at least the last 40 changes.`
 
 // releaseOptions holds --release and the flags that need it.
 type releaseOptions struct {
@@ -38,8 +41,8 @@ type releaseOptions struct {
 func (o *releaseOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set),
-		command.Bool(&o.only, "only", "take all other machines out of the release"),
-		command.Bool(&o.acceptGap, "accept-gap", "publish although the depot has lost a version of the release"),
+		command.Bool(&o.only, "only", "remove all other machines from the release"),
+		command.Bool(&o.acceptGap, "accept-gap", "publish even if the depot has lost a version of the release"),
 	}
 }
 
@@ -72,7 +75,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	d.HasEnvFile = len(opts.values.variables.Files) > 0
 	d.Pacing = opts.batchPacing
 	if !selection.OnlyLabelsAndNames() {
-		return d, fault.Usagef("--release selects only by labels and names, because the team has signed nothing else")
+		return d, fault.Usagef("--release can select machines only by label and name, because the team signs nothing else")
 	}
 	d.Machines.Selector = selection.Selector()
 	d.Machines.Names, d.Machines.Except = selection.Names()
@@ -150,7 +153,7 @@ func previewOf(name string, o planner.Outcome) fanout.Outcome {
 // retryRelease is fleet order retry for a batch of a release, which has everything in the depot.
 func retryRelease(ctx context.Context, c *command.Call, client *batchcmd.Client, named *batch.Named, values batch.Values, opts *retryOptions) error {
 	if len(values.Env) > 0 || len(values.Input) > 0 || opts.each.dirSet {
-		return fault.Usagef("a release keeps its variables, input and entries, so do not give them again")
+		return fault.Usagef("do not pass variables, input or per-machine files again: the release already stores them")
 	}
 	book, err := release.Open(ctx, client.Batches, named.Batch().About.Release.Name)
 	if err != nil {

@@ -37,40 +37,42 @@ func retryCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "retry",
 		Args:    "ORDER",
-		Summary: "submit a batch again to the machines that failed",
-		Help: `fleet submits the same command with the same options. It covers the machines that failed, those
-that got no order, and those whose orders the plane cancelled because of failures. MACHINE/ID
-covers only that machine. The new orders replace the old ones in the batch, and the pacing
-starts again. A successful retry clears the failure from fleet overview. If a later batch has
-run on a machine, fleet names it.
+		Summary: "resubmit a batch to the machines where it failed",
+		Help: `fleet resubmits the same command with the same options to the machines that failed, that
+received no order, or whose orders the plane cancelled after other failures. MACHINE/ID retries
+only that machine. The new orders replace the old ones in the batch, and pacing starts over. A
+successful retry clears the failure from fleet overview. fleet warns you if a later batch has
+already run on a machine.
 
---new adds the machines that match the selector of the batch now, and are not in the batch.
+--new adds machines that now match the batch's selector but are not yet in the batch.
 
-In a team with a depot, every full member can retry a batch, with the files that the depot has of
-it. Its signer must still be in the team, and a limited key must still be allowed what it has signed.
-Otherwise run this on the computer that submitted the batch, which keeps the command for 30 days.
-Only a release keeps variables and standard input.
-For another batch, give them again with --env, --env-file and -i; fleet checks that they are the same. If
-the expiry of the batch has passed, choose a new one with --expires.
+In a team with a depot, any member with full access can retry a batch, using the files stored in
+the depot. The original signer must still be in the team and, for a limited key, must still be
+allowed to run the command. Otherwise, retry from the workstation that submitted the batch,
+which keeps the command for 30 days.
 
-fleet prints the ID of the batch. With --wait, it follows the new orders as fleet run does, and
-has the same exit codes.`,
+Only releases store variables and standard input. For other batches, pass them again with --env,
+--env-file and -i; fleet checks that they are unchanged. If the batch has expired, set a new
+expiry with --expires.
+
+fleet prints the batch ID. With --wait, it follows the new orders like fleet run, with the same
+exit codes.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			command.Flags{
-				command.Bool(&opts.addNew, "new", "add the machines that match the selector now"),
-				command.Bool(&opts.cancelled, "cancelled", "also repeat the orders that a person has cancelled"),
+				command.Bool(&opts.addNew, "new", "add machines that now match the selector"),
+				command.Bool(&opts.cancelled, "cancelled", "also retry orders that a user cancelled"),
 			},
 			opts.values.flags(),
 			opts.each.flags(),
-			batchcmd.WindowFlags(&opts.window).For("the start"),
+			batchcmd.WindowFlags(&opts.window).For("scheduling"),
 			command.Flags{
 				keyring.Flag(&opts.signKey),
 				releasecmd.YesFlag(&opts.yes),
-				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),
+				command.Bool(&opts.wait, "wait", "wait for the machines that are online, and print their output"),
 			},
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runRetry(ctx, c, via, opts) }),
@@ -117,7 +119,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 	}
 	noteUnsure(c.Call, retry)
 	if len(request.Jobs) == 0 {
-		c.Notef("fleet: nothing to retry: no machine of %s has failed", opts.order)
+		c.Notef("fleet: nothing to retry: no machine in %s failed", opts.order)
 		if !c.WantsJSON() {
 			return nil
 		}
@@ -128,7 +130,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(later)) {
-		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, phrase.Names(later[name]))
+		c.Notef("fleet: warning: the later batch %s already ran on %s; this retry will run after it", name, phrase.Names(later[name]))
 	}
 	plan, err := prepare(ctx, c.Call, o, request, opts.yes)
 	if err != nil {
@@ -153,21 +155,21 @@ func noteRetried(c *command.Call, members []batch.Member) {
 		}
 	}
 	if len(names) > 0 {
-		c.Notef("submitted again to %s", phrase.Names(names))
+		c.Notef("resubmitted to %s", phrase.Names(names))
 	}
 }
 
 // noteCancelled says how to repeat the cancelled orders that a retry leaves out.
 func noteCancelled(c *command.Call, named *batch.Named, word string) {
 	if named.LeavesOutCancelled() {
-		c.Notef("fleet: to repeat the orders that a person has cancelled: %s", command.Quote("fleet", "order", "retry", word, "--cancelled"))
+		c.Notef("fleet: to retry the orders that a user cancelled: %s", command.Quote("fleet", "order", "retry", word, "--cancelled"))
 	}
 }
 
 // noteUnsure names the machines that a retry leaves out because their orders may have run.
 func noteUnsure(c *command.Call, retry *batch.Retry) {
 	if len(retry.Unsure) > 0 {
-		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", phrase.Names(retry.Unsure))
-		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with: %s", command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
+		c.Notef("fleet: skipped, because the order may have run before the plane was restored: %s", phrase.Names(retry.Unsure))
+		c.Notef("fleet: try again after they check in, or retry the order on one of them with: %s", command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
 	}
 }

@@ -41,30 +41,32 @@ func runCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "run",
 		Args:    "MACHINE…|SELECTOR -- CMD…",
-		Summary: "run a command or script on machines, now or when they are back",
-		Help: `fleet leaves a signed order for each machine at the plane, so a machine needs neither SSH nor
-to be online. The orders are one batch. A machine runs them one after another, in the sequence
-of their submission. It starts CMD without a shell. With --script, it runs the file with its #!
-line, or else with sh. The script and the input of -i can have 256 KiB together.
+		Summary: "run a command or script on machines, now or when they come online",
+		Help: `fleet queues a signed order for each machine at the plane, so machines do not have to be online
+or reachable over SSH. Together, the orders form one batch. Each machine runs its orders one at
+a time, in the sequence they were submitted. CMD runs without a shell. With --script, the
+machine runs the file using its #! line, or sh if there is none. The script and the input from
+-i are limited to 256 KiB in total.
 
-fleet waits for the machines that are present, and prints their output. It gets the output over
-SSH, or else from a depot (fleet help depot). The orders of absent, blocked and silent machines
-stay at the plane. An interrupt ends only the waiting. fleet order wait, show, cancel and retry
-take the ID of the batch.
+fleet waits for the machines that are online and prints their output, which it reads over SSH or
+from a depot (fleet help depot). Orders for absent, blocked or silent machines stay queued at
+the plane. Interrupting fleet does not cancel the orders. Pass the batch ID to fleet order wait,
+show, cancel or retry.
 
 fleet help files explains --file, --fetch and --each. fleet help rollouts explains releases,
-verification, pacing and times.
+verification, pacing and scheduling.
 
-The exit code is 0 if all succeeded, 3 if some failed, and 8 if none failed and some still wait.
-With one machine that has run the command, it is that of the command, but 3 instead of 8 if a
-selector chose the machine. See also fleet help strict.
+The exit code is 0 if all orders succeeded, 3 if some failed, and 8 if none failed but some are
+still waiting. If there is only one machine and it ran the command, fleet exits with the
+command's exit code, except that 8 becomes 3 if a selector chose the machine. See also fleet
+help strict.
 
---jsonl prints output and results as fleet exec does. --json prints one document, with up to
-1 MiB of "stdout" and of "stderr" for each machine. An order that has not ended has the status
-"waiting". The summary has the ID in "batch".
+--jsonl prints output and results in the same format as fleet exec. --json prints one document,
+with up to 1 MiB each of "stdout" and "stderr" per machine. An unfinished order has the status
+"waiting". The summary contains the batch ID in "batch".
 
-A program named fleet-run on your PATH replaces this command. fleet order run is then the same
-as this command.`,
+A program named fleet-run on your PATH replaces this command. The built-in command is then
+available as fleet order run.`,
 		Max:         -1,
 		Rest:        command.RestRequired,
 		ArgFlags:    fanout.Selectors(),
@@ -73,9 +75,9 @@ as this command.`,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			opts.release.flags().With(releasecmd.YesFlag(&opts.yes)),
-			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
+			opts.flags(time.Hour, "stop the command after it has run for `D`; 0 means no limit"),
 			command.Flags{opts.to.flag()}.For("files"),
-			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
+			command.Flags{command.Bool(&opts.detach, "detach", "print the batch ID and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, c, via, runSpec) }),
@@ -148,7 +150,7 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	}
 	if opts.to.typed {
 		if err := os.MkdirAll(opts.to.dir, 0o700); err != nil {
-			return fault.Usagef("cannot create the directory of --to: %w", err)
+			return fault.Usagef("cannot create the --to directory: %w", err)
 		}
 	}
 	plan, err := prepare(ctx, c.Call, client, request, opts.yes)
@@ -178,7 +180,7 @@ func noteFetch(ctx context.Context, c *command.Call, client *batchcmd.Client, id
 	found, err := client.Find(ctx, id)
 	mayBringFiles := func(o wire.OrderRecord) bool { return o.StartedAt != nil || !wire.OrderEnded(o.State) }
 	if err == nil && slices.ContainsFunc(found.Orders, mayBringFiles) {
-		c.Notef("fleet: to store the fetched files: %s", command.Quote("fleet", "order", "output", id, "--to", id))
+		c.Notef("fleet: to save the fetched files: %s", command.Quote("fleet", "order", "output", id, "--to", id))
 	}
 }
 

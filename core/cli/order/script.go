@@ -15,5 +15,5 @@ func isForeignScript(argv []string, input []byte) bool {
 }
 
 func noteForeignScript(c *command.Call) {
-	c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: use --script FILE, which converts the script, or convert it with dos2unix")
+	c.Notef("fleet: the script has CR line endings or a byte order mark, which the shell treats as part of the commands\nhint: use --script FILE, which converts the script, or convert it with dos2unix")
 }

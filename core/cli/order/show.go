@@ -21,14 +21,14 @@ func showCommand(via reach.Reach) *command.Command {
 		Name:    "show",
 		Args:    "ORDER",
 		Summary: "show an order or a batch",
-		Help: `For a batch, fleet counts the orders by state and by exit code, and names the machines that failed or still
-wait. fleet order ls --batch lists every order.
+		Help: `For a batch, fleet counts the orders by state and exit code, and lists the machines that failed
+or are still waiting. fleet order ls --batch lists every order.
 
-The plane does not know the command of an order. A team with a depot has a signed record of it there: the signer,
-the selector, the options and the text of each script, but no values of variables and no input. Without that, the
-computer on which the order was submitted keeps the command for 30 days.
-Another computer can read the command from the machine over SSH if it has a link to the machine.
-The machine keeps up to 8 KiB of the command until it removes the order's output.`,
+The plane cannot read an order's command. A team with a depot keeps a signed record there, with
+the signer, the selector, the options and the text of each script, but not variable values or
+input. Without that record, the workstation that submitted the order keeps the command for 30
+days. Other workstations can read the command from the machine over SSH if they have a link to
+it. The machine keeps up to 8 KiB of the command until it removes the order's output.`,
 		Min:   1,
 		Max:   1,
 		Flags: command.JSONFlags(false).With(batchFormFlag(&asBatch)),
@@ -73,7 +73,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 			return ctx.Err()
 		}
 		if err != nil {
-			c.Notef("cannot ask the machine for the command of the order: %s", err)
+			c.Notef("cannot get the order's command from the machine: %s", err)
 		}
 	}
 	return printOrder(c.Call, o)

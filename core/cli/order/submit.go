@@ -21,42 +21,43 @@ func submitCommand(via reach.Reach) *command.Command {
 		Name:    "submit",
 		Group:   command.Advanced,
 		Args:    "MACHINE…|SELECTOR -- CMD…",
-		Summary: "leave a command for a machine",
-		Help: `fleet signs the order with the SSH key of your login, or with --sign-key, and encrypts it for
-the machine. It prints the ID of the order. A selector submits a batch, with one order for each
-machine. Unlike with fleet run, an order has no time limit and does not wait for earlier orders.
+		Summary: "queue a command for a machine",
+		Help: `fleet signs the order with your login key, or with --sign-key, encrypts it for the machine, and
+prints the order ID. With a selector, it submits a batch with one order per machine. Unlike with
+fleet run, the order has no time limit and does not wait for earlier orders.
 
-The machine starts CMD without a shell, in the environment of a session. With --script, it runs
-the file with its #! line, or else with sh. With -i, the order contains standard input. The
-script and the input can have 256 KiB together. To run a script with an argument:
+The machine runs CMD without a shell, in the same environment as a session. With --script, it
+runs the file using its #! line, or sh if there is none. With -i, the order includes standard
+input. The script and the input are limited to 256 KiB in total. To run a script with an
+argument:
 
   fleet order submit laptop --script backup.sh -- /home
 
---expires is the time by which the machine must have fetched the order. TIME is a duration from
-now, a local date and time, or RFC 3339. --timeout limits how long the command runs: it gets
-SIGTERM, and SIGKILL ten seconds later.
+--expires is the deadline for the machine to fetch the order. TIME is a duration from now, a
+local date and time, or an RFC 3339 timestamp. --timeout limits how long the command runs: it
+then gets SIGTERM, followed by SIGKILL ten seconds later.
 
-With --id, you can repeat the command safely: a machine has only one order with this ID. If
-you submit it again with another command, the plane refuses it. If the order was refused or
-cancelled or has expired, repeating it is an error.
+With --id, the command is safe to repeat, because a machine can have only one order with a given
+ID. The plane refuses the same ID with a different command. Repeating an order that was refused,
+was cancelled or has expired is an error.
 
-With --replaces, an order cancels the waiting orders with the same KEY. A nightly job
-therefore runs once after the machine was off for a week. With --alone, an order waits until
-nothing else runs on the machine. Until it ends, only an order with --repair can start there.
+With --replaces, an order cancels any waiting orders with the same KEY, so a nightly job runs
+only once on a machine that was off for a week. With --alone, an order waits until nothing else
+is running on the machine, and only --repair orders can start until it finishes.
 
-The plane applies --canary, --parallel and --max-failed, also after fleet has ended: see fleet
-help rollouts, which also explains --verify, --soak, --undo and --reboot.
+The plane enforces --canary, --parallel and --max-failed even after fleet exits. See fleet help
+rollouts, which also explains --verify, --soak, --undo and --reboot.
 
-With --wait, fleet waits until the command has ended. The exit code is then that of the
-command, or 255 if it did not run or fleet itself failed.`,
+With --wait, fleet waits for the command to finish and exits with its exit code, or with 255 if
+the command did not run or fleet itself failed.`,
 		Max:      -1,
 		Rest:     command.RestRequired,
 		ArgFlags: fanout.Selectors(),
 		Program:  command.Flags{opts.scriptFlag(), opts.fetchFlag()},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
-			opts.flags(0, "end the command after it has run for `D`"),
-			command.Flags{command.Bool(&opts.wait, "wait", "wait until the command has ended"), releasecmd.YesFlag(&opts.yes)},
+			opts.flags(0, "stop the command after it has run for `D`"),
+			command.Flags{command.Bool(&opts.wait, "wait", "wait for the command to finish"), releasecmd.YesFlag(&opts.yes)},
 			orderSubmitSpec.Flags(),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {

@@ -287,7 +287,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 		{submit("laptop", "--", "true"), "", fault.Refused, "the agent of laptop is too old for orders: it has version 1.0.0\nhint: fleet update laptop\n"},
 		{submit("server", "--", "true"), "", fault.Refused, "fleet host audience server ADDRESS"},
 		{submit("server"), "", fault.Usage, "the command to run is missing"},
-		{submit("server", "-i", "--", "cat"), strings.Repeat("x", wire.MaxOrderInput+1), fault.Usage, "longer than 256 KiB"},
+		{submit("server", "-i", "--", "cat"), strings.Repeat("x", wire.MaxOrderInput+1), fault.Usage, "exceeds the limit of 256 KiB"},
 		{submit("server", "--id", "-x", "--", "true"), "", fault.Usage, "begin with a letter or digit"},
 		{submit("server", "--expires", "31d", "--", "true"), "", fault.Usage, "at most 30d"},
 		{submit("server", "--expires", "0s", "--", "true"), "", fault.Usage, "more than 0"},

@@ -3,13 +3,15 @@ package order
 import "fleet.example/fleet/core/command"
 
 // FilesTopic is fleet help files.
-var FilesTopic = command.Topic{Name: "files", Summary: "how fleet run brings files to machines, and back", Text: `
---file and --fetch need a depot, can be repeated, and carry up to 2 GiB each. The files arrive in
-a private directory, $FLEET_FILES, which is removed at the end. The command starts there, unless
---dir or -w is given. If they do not arrive, the exit code is 125.
+var FilesTopic = command.Topic{Name: "files", Summary: "how fleet run sends files to machines and fetches them", Text: `
+--file and --fetch require a depot, can be repeated, and transfer up to 2 GiB each. Files arrive
+in a private directory, $FLEET_FILES, which is removed when the order finishes. The command
+starts in that directory, unless you pass --dir or -w. If the files cannot be delivered, the
+exit code is 125.
 
---to DIR stores the fetched files in DIR/MACHINE, and replaces no file. If some cannot be stored,
-the exit code is 3 in place of 0 or 8. fleet order output --to stores the files that come later.
+--to DIR saves fetched files in DIR/MACHINE, and never overwrites a file. If some files cannot
+be saved, the exit code is 3 instead of 0 or 8. Use fleet order output --to to save files that
+arrive later.
 
 ` + eachHelp}
 
@@ -18,16 +20,19 @@ var RolloutsTopic = command.Topic{Name: "rollouts", Summary: "how fleet run publ
 
 ` + phasesHelp + `
 
-The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
---parallel, --max-failed N starts on N machines, and allows one more for each success. An absent
-machine takes no place. One that goes silent counts as failed until it reports. One that
-reboots keeps its place until it is back, and fleet waits for it, for up to ten minutes. A canary
-counts only if its machine still runs 15 seconds after the end.
+The plane paces the batch even after fleet exits. A failed canary cancels the remaining orders.
+Without --parallel, --max-failed N starts on N machines and allows one more after each success.
+An absent machine does not occupy a slot. A machine that goes silent counts as failed until it
+reports. A rebooting machine keeps its slot until it is back, and fleet waits up to ten minutes
+for it. A canary succeeds only if its machine is still running 15 seconds after the order
+finishes.
 
---window goes by each machine's clock and time zone, and can have weekdays. Without it, releases and
---reboot follow the label fleet.window (fleet help label). Until an order has started in its window, it
-holds up no other order. TIME is a duration from now, a local date and time, or RFC 3339. The machine itself checks
---not-before and --expires, by its own clock and by the plane's. --repair overrides a full
-disk, memory_floor, groups_changed, a wrong clock and a scheduled shutdown, but not a drain or a
-suspected clone. With the same --id, a repeated command runs only on the machines that do not have
-the order.`}
+--window uses each machine's own clock and time zone, and can include weekdays. Without it,
+releases and --reboot follow the label fleet.window (fleet help label). An order that is waiting
+for its window does not block other orders. TIME is a duration from now, a local date and time,
+or an RFC 3339 timestamp. The machine checks --not-before and --expires against both its own
+clock and the plane's.
+
+--repair overrides a full disk, memory_floor, groups_changed, a wrong clock and a scheduled
+shutdown, but not a drain or a suspected clone. If you repeat a command with the same --id, it
+runs only on machines that do not already have the order.`}

@@ -24,14 +24,16 @@ type waitOptions struct {
 
 func waitCommand() *command.Command {
 	opts := new(waitOptions)
-	return &command.Command{Name: "wait", Args: "ORDER", Summary: "wait until an order or a batch has ended", Min: 1, Max: 1, FailureExit: fault.ExecFailure,
-		Help: `For one order, the exit code is that of the command, or 255 if the command did not run.
+	return &command.Command{Name: "wait", Args: "ORDER", Summary: "wait for an order or a batch to finish", Min: 1, Max: 1, FailureExit: fault.ExecFailure,
+		Help: `For a single order, fleet exits with the command's exit code, or with 255 if the command did not
+run.
 
-For a batch, fleet prints each result as it arrives, and waits for absent machines too. The exit
-code is 0 if all orders succeeded, 3 if some failed or were cancelled, and 8 if none failed and
-some have not ended at the --timeout. --json and --jsonl print what they print for fleet run.
+For a batch, fleet prints each result as it arrives, and also waits for absent machines. The
+exit code is 0 if all orders succeeded, 3 if some failed or were cancelled, and 8 if none failed
+but some are unfinished when --timeout expires. --json and --jsonl use the same format as fleet
+run.
 
-The exit code is 255 if fleet itself failed. An interrupt ends only this command. The orders stay.`,
+The exit code is 255 if fleet itself failed. Interrupting fleet does not cancel the orders.`,
 		Flags: append(command.JSONFlags(true), batchFormFlag(&opts.asBatch),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
 		Positional: []*string{&opts.order},
@@ -67,7 +69,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if missing := found.Batch.Size - len(members); missing > 0 {
-		c.Notef("fleet: the plane lacked the orders for %s of this batch", phrase.Count(missing, "more machine", "more machines"))
+		c.Notef("fleet: the plane had no orders for %s in this batch", phrase.Count(missing, "more machine", "more machines"))
 		return &command.Exit{Status: fault.Partial}
 	}
 	return nil
@@ -88,7 +90,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	case ctx.Err() != nil:
 		return batch.Interrupted("order", phrase.OrderName(o))
 	case within.Err() != nil:
-		return fault.New(fault.NotYet, "not_yet", "the order %s has not ended within %v: it is %s", phrase.OrderName(o), opts.timeout, phrase.OrderState(o))
+		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s", phrase.OrderName(o), opts.timeout, phrase.OrderState(o))
 	default:
 		return err
 	}

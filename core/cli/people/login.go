@@ -51,37 +51,36 @@ func loginCommand(reopen Reopen, finish FinishReplacement) *command.Command {
 		Name:    "login",
 		Args:    "[URL]",
 		Summary: "log in to a plane with your SSH key",
-		Help: `The invitation that planed setup writes needs nothing else. It has the plane's URL and
-pin. With it, fleet also makes your key a signer of the depot, chooses that depot, and
-offers to start a team. If you have no SSH key, fleet creates ~/.ssh/id_ed25519. After
-an interruption, run the same command again.
+		Help: `The invitation written by planed setup is all you need: it contains the plane's URL and pin.
+With it, fleet also adds your key to the depot's signers, selects that depot, and offers to
+create a team. If you have no SSH key, fleet creates ~/.ssh/id_ed25519. If the login is
+interrupted, run the same command again.
 
-The invitation of fleet team add needs nothing else either, if the depot keeps the team's
-directory. It works once, within a week, and only with the key that was added.
+An invitation from fleet team add is also all you need, provided that the team's directory is
+stored in the depot. It works once, for up to a week, and only with the key that was added.
 
-With the invitation of planed setup --restore, an administrator's login repeats the team's
-changes since the backup, and opens the server. If that could let a removed person in, fleet
-stops and names the risk.
+When an administrator logs in with the invitation from planed setup --restore, fleet replays the
+team's changes since the backup and reopens the server. If that could let a removed user back
+in, fleet stops and explains the risk.
 
-Otherwise, without URL, fleet logs in to the plane that --plane names, or else to the
-plane of the last login.
+Otherwise, if you omit URL, fleet logs in to the plane given by --plane, or to the plane you
+last logged in to.
 
-fleet signs with the key that --key names, or else with the key that the invitation is
-for, or else with the key of the last login to this plane, or else with the only key in the
-ssh-agent and ~/.ssh.
+fleet signs with the first available of: the key given by --key, the key that the invitation is
+for, the key you last used with this plane, or the only key in the ssh-agent and ~/.ssh.
 
-A key that the plane does not know needs an invitation. With one from planed init or
-fleet person add, the first login to a private plane also needs the URL, and --ca-pin
-with the pin that planed init printed. fleet then remembers the plane's root certificate.
+A key that is new to the plane needs an invitation. If the invitation comes from planed init or
+fleet person add, the first login to a private plane also requires the URL, and --ca-pin with
+the pin that planed init printed. fleet then remembers the plane's root certificate.
 
-The login session ends after 12 hours.`,
+The login session expires after 12 hours.`,
 		Max:        1,
 		Positional: []*string{&opts.url},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.InviteFile, "invite-file", "", "`FILE` with the invitation for this key, or - for standard input"),
 			command.String(&opts.KeyFile, "key", "", keyring.Usage),
-			command.String(&opts.newTeam, "new-team", "", "start a team in `DIR` without asking, as fleet team init does"),
-			command.String(&opts.Risks, "accept-risk", "", "open a restored server despite the `RISKS` that fleet has named"),
+			command.String(&opts.newTeam, "new-team", "", "create a team in `DIR` without prompting, like fleet team init"),
+			command.String(&opts.Risks, "accept-risk", "", "reopen a restored server despite the `RISKS` that fleet reported"),
 		),
 		Light: true,
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, c, reopen, finish) }),
@@ -97,7 +96,7 @@ func (opts *Login) run(ctx context.Context, c *factory.Call, reopen Reopen, fini
 		return opts.runRestored(ctx, c, reopen)
 	}
 	if opts.Risks != "" {
-		return fault.Usagef("--accept-risk needs the invitation of planed setup --restore")
+		return fault.Usagef("--accept-risk requires the invitation from planed setup --restore")
 	}
 	if hasBegunReplacement(c, invite) {
 		return finish(ctx, c, invite.Replaces)
@@ -133,7 +132,7 @@ func (opts *Login) run(ctx context.Context, c *factory.Call, reopen Reopen, fini
 
 func (opts *Login) runRestored(ctx context.Context, c *factory.Call, reopen Reopen) error {
 	if opts.url != "" || opts.newTeam != "" {
-		return fault.Usagef("the invitation of a restore takes neither a URL nor --new-team")
+		return fault.Usagef("cannot use a URL or --new-team with a restore invitation")
 	}
 	me, err := reopen(ctx, c, opts)
 	if err != nil {
@@ -224,7 +223,7 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 	if known != nil && known.Login().Person() != answer.Person {
 		// Another person's session must not stay on this computer.
 		if err := saved.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
-			c.Notef("cannot end the login session of %s: %s; fleet logout tries again", known.Login().Person(), fault.Of(err).Msg)
+			c.Notef("cannot revoke the login session of %s: %s; run fleet logout to try again", known.Login().Person(), fault.Of(err).Msg)
 		}
 	}
 	if file := opts.keySource(c).File(); file != "" || known == nil || known.Login().Key() != fp {
@@ -288,17 +287,17 @@ func (opts *Login) planeURL(c *factory.Call, invited *invitation.Servers) (strin
 	}
 	p, err := c.Factory.Dirs.OpenPlane("")
 	if errors.Is(err, localstate.ErrNoPlane) && opts.invite.TeamPin != "" {
-		return "", fault.Usagef("the team of this invitation keeps its directory in git").
+		return "", fault.Usagef("this invitation is for a team that keeps its directory in git").
 			WithHint("check it out as ./team, and run: fleet team use team --invite-file %s", command.Quote(opts.InviteFile))
 	}
 	if errors.Is(err, localstate.ErrNoPlane) {
 		return "", fault.Usagef("the first login needs a URL").
-			WithHint("the invitation of planed setup has it: fleet login --invite-file fleet.invite\nusage: %s", c.Usage)
+			WithHint("the invitation from planed setup contains it: fleet login --invite-file fleet.invite\nusage: %s", c.Usage)
 	}
 	if err != nil {
 		return "", err
 	}
-	c.Notef("logging in to %s, the plane of the last login", p.URL())
+	c.Notef("logging in to %s, the plane you last used", p.URL())
 	return p.URL(), nil
 }
 
@@ -326,7 +325,7 @@ func readInvite(c *command.Call, f string) (text []byte, err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
-			WithHint("copy the file to this computer: planed setup and planed init write it on the plane's host, and fleet person add writes it on the computer of the person who invited you")
+			WithHint("copy the file to this workstation: planed setup and planed init write it on the plane's host, and fleet person add writes it on the workstation of the user who invited you")
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
 			WithHint("read the file as root, and keep your other arguments: sudo cat %s | fleet login --invite-file - …", command.Quote(f))

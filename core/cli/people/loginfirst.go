@@ -48,7 +48,7 @@ func createKey(c *command.Call) (ssh.Signer, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	c.Notef("created the SSH key %s; to give it a passphrase, run: ssh-keygen -p -f %s", file, command.Quote(file))
+	c.Notef("created the SSH key %s; to add a passphrase, run: ssh-keygen -p -f %s", file, command.Quote(file))
 	return keyring.Login(c, "--key", file, nil)
 }
 
@@ -65,7 +65,7 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 	case errors.Is(err, depot.ErrPin), errors.As(err, new(*depot.Refusal)):
 		return f.WithHint("%s", renew)
 	case f.Exit == fault.Unreachable:
-		return f.WithHint("check that the name leads to the server, and that its firewall passes the port; then run this command again")
+		return f.WithHint("check that the name resolves to the server and that its firewall allows the port; then run this command again")
 	}
 	return f
 }
@@ -98,10 +98,10 @@ func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url str
 	}
 	c.Stdout.Printf("your team is in %s\n", dir)
 	if advice := team.SoleAdminAdvice(p.Team(), p.Login().Key()); advice != "" {
-		c.Notef("Machines obey only the team's keys. While you are its only member, keep a backup of your SSH key, %s and %s.", dir, state)
+		c.Notef("Machines accept orders only from the team's keys. While you are the only member, keep a backup of your SSH key, %s and %s.", dir, state)
 		c.Notef("%s", advice)
 	}
-	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite", team.WithGit(p.Team(), "put its directory into git, and "))
+	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite", team.WithGit(p.Team(), "commit its directory to git, and "))
 	return nil
 }
 
@@ -113,7 +113,7 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.explainAtSetup(err, invited))
 	case c.WantsJSON():
 	case !chosen:
-		c.Notef("your team keeps its depot; to change that, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))
+		c.Notef("your team still uses its current depot; to switch, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))
 	case earlier != nil && earlier.URL != invited.Depot && p.Team() == nil:
 		c.Stdout.Printf("using the depot %s in place of %s; your teams keep their own depots\n", invited.Depot, earlier.URL)
 	default:
@@ -135,7 +135,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 		return "", nil
 	}
 	if _, client, err := c.Factory.Connect(); err == nil && team.MachinesHaveTeam(ctx, client) {
-		c.Notef("The machines already obey a team. If you are its only administrator, run: fleet team recover")
+		c.Notef("The machines already belong to a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}
 	dir, err := usualTeamDir(c, p)
@@ -143,12 +143,12 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 		return "", err
 	}
 	if c.Interactive() {
-		agreed, err := c.Confirm(ctx, fmt.Sprintf("Releases and images need a team, also a team of one. Start it in %s (yes/no)? ", dir))
+		agreed, err := c.Confirm(ctx, fmt.Sprintf("Releases and images require a team, even a team of one. Create it in %s (yes/no)? ", dir))
 		if agreed || err != nil {
 			return dir, err
 		}
 	}
-	c.Notef("Releases and images need a team. To start one, run: fleet team init %s", command.Quote(dir))
+	c.Notef("Releases and images require a team. To create one, run: fleet team init %s", command.Quote(dir))
 	return "", nil
 }
 

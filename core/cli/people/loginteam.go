@@ -53,7 +53,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
 	if opts.newTeam != "" {
-		return nil, fault.Usagef("--new-team cannot be used with the invitation of a team")
+		return nil, fault.Usagef("cannot use --new-team with an invitation to an existing team")
 	}
 	if err := cmdflags.GlobalsOf(c.Call).CheckTeamPin(); err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 	}
 	v := &accepted.View
 	if v.Settings == nil {
-		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory in the depot names no plane").WithHint("ask an administrator to run: fleet team save --all")
+		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory in the depot does not specify a plane").WithHint("ask an administrator to run: fleet team save --all")
 	}
 	opts.url = cmp.Or(opts.url, v.Settings.Plane)
 	opts.Pin = v.Settings.Pin
@@ -101,7 +101,7 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 		err = team.Redeem(ctx, s, opts.invite)
 	}
 	if err != nil {
-		return fmt.Errorf("you are logged in, but this computer is not in the team yet, so run this command again: %w", err)
+		return fmt.Errorf("you are logged in, but this workstation has not joined the team yet; run this command again: %w", err)
 	}
 	if !c.WantsJSON() {
 		c.Stdout.Printf("joined the team; fleet ls shows its machines\n")

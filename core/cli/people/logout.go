@@ -15,9 +15,9 @@ func logoutCommand() *command.Command {
 		Light:   true,
 		Name:    "logout",
 		Summary: "log out of the plane",
-		Help: `fleet ends all login sessions that this computer has opened at the plane, and their browser
-sessions. If the plane does not confirm this, the command fails. fleet then uses the sessions
-for nothing but the next fleet logout.`,
+		Help: `fleet revokes all login sessions that this workstation opened at the plane, including their
+browser sessions. If the plane does not confirm this, the command fails. fleet then stops using
+those sessions, and keeps them only so that the next fleet logout can retry.`,
 		Run: factory.Run(runLogout),
 	})
 }
@@ -36,8 +36,8 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 	sharedErr := closeSharedConnections(ctx, c, plane.URL())
 	if err := plane.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
 		f := fault.Of(err)
-		return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", err).
-			WithHint("the login session stays valid for up to 12 hours; to end it, run fleet logout again")
+		return fault.New(f.Exit, f.Code, "logged out on this workstation, but not at the plane: %w", err).
+			WithHint("the login session stays valid for up to 12 hours; to revoke it, run fleet logout again")
 	}
 	if sharedErr != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "logged out, but cannot close the shared SSH connections: %w", sharedErr).WithHint("fleet mux stop")

@@ -15,7 +15,7 @@ import (
 func TestLogoutWithoutPlaneRemovesSession(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	p.Server.Close()
-	if _, errOut, exit := p.Run("logout"); exit != fault.Unreachable || !strings.Contains(errOut, "logged out on this computer") {
+	if _, errOut, exit := p.Run("logout"); exit != fault.Unreachable || !strings.Contains(errOut, "logged out on this workstation") {
 		t.Error(exit, errOut)
 	}
 	if _, _, exit := p.Run("whoami"); exit != fault.NeedPerson {

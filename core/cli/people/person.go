@@ -12,9 +12,9 @@ import (
 func personCommand() *command.Command {
 	return &command.Command{
 		Name:    "person",
-		Summary: "manage the persons who can log in, and their keys",
-		Help: `A member sees all machines and manages their own. An operator manages all machines and sees
-all orders. An owner also manages persons and the rotations of the plane.
+		Summary: "manage the users who can log in, and their keys",
+		Help: `Members see all machines and manage their own. Operators manage all machines and see all orders.
+Owners also manage users and the plane's rotations.
 
 The last owner who can log in cannot be locked or removed. If all owners have lost their keys,
 run planed recover-owner on the plane's host.`,
@@ -57,10 +57,10 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 		c.Notef("removed keys: %s", strings.Join(change.Keys, ", "))
 	}
 	if change.Sessions > 0 {
-		c.Notef("ended login sessions: %d", change.Sessions)
+		c.Notef("revoked login sessions: %d", change.Sessions)
 	}
 	if len(change.Tokens) > 0 {
-		c.Notef("ended tokens: %s", strings.Join(change.Tokens, ", "))
+		c.Notef("revoked tokens: %s", strings.Join(change.Tokens, ", "))
 	}
 	if change.Invitations > 0 {
 		c.Notef("revoked invitations: %d", change.Invitations)
@@ -72,10 +72,10 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", phrase.MachineName(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineName(s.Name, s.Machine)))
 	}
 	if change.MoreSignerOn > 0 {
-		c.Notef("%d more machines still accept orders signed with this person's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)
+		c.Notef("%d more machines still accept orders signed with this user's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)
 	}
 	if change.Machines > 0 {
-		c.Notef("machines that this person still owns: %d; to give them to somebody else, use fleet transfer", change.Machines)
+		c.Notef("machines that this user still owns: %d; to give them to someone else, use fleet transfer", change.Machines)
 	}
 	return nil
 }

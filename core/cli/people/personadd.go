@@ -29,8 +29,8 @@ func personAddCommand() *command.Command {
 	return command.WithDone(&command.Command{
 		Name:    "add",
 		Args:    "NAME",
-		Summary: "invite a person",
-		Help:    "fleet writes the invitation to --out. For an existing person, the invitation adds a key, and can raise the role. Only fleet person role lowers it.",
+		Summary: "invite a user",
+		Help:    "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
 		Flags: command.Flags{
 			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").SetAnywhere(&opts.roleSet),
 			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
@@ -76,7 +76,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Shown())
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
 	if v := plane.Team(); v.Mode().InDepot() {
-		c.Notef("That gives no access to the team's machines. For that, run: fleet team add %s --key FILE --invite %s", invited.Name, team.NewInviteFile(invited.Name))
+		c.Notef("This does not grant access to the team's machines. To grant it, run: fleet team add %s --key FILE --invite %s", invited.Name, team.NewInviteFile(invited.Name))
 	} else if v != nil {
 		c.Notef("and then, in a checkout of the team's directory:\n  fleet team use . %s", v.Confirmation())
 		if v.List.Member(invited.Name) == nil {

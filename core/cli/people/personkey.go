@@ -10,7 +10,7 @@ import (
 func personKeyCommand() *command.Command {
 	return &command.Command{
 		Name:    "key",
-		Summary: "manage SSH keys: your own or, as an owner, those of all persons",
+		Summary: "manage your SSH keys or, as an owner, those of any user",
 		Sub:     []*command.Command{personKeyAddCommand(), personKeyLsCommand(), personKeyRmCommand()},
 	}
 }

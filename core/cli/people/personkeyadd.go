@@ -83,7 +83,7 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 	case !isPublicKey(key):
 		return "", fault.Usagef("%s is not an SSH public key", name).WithHint("it must contain a line such as ssh-ed25519 AAAA…")
 	case signerfile.CountKeys(key) > 1:
-		return "", fault.Usagef("%s has more than one key", name).WithHint("give each key in a file of its own")
+		return "", fault.Usagef("%s contains more than one key", name).WithHint("put each key in a separate file")
 	}
 	return key, nil
 }

@@ -17,7 +17,7 @@ func personKeyLsCommand() *command.Command {
 	return &command.Command{
 		Name:       "ls",
 		Args:       "NAME",
-		Summary:    "list a person's keys",
+		Summary:    "list a user's keys",
 		Flags:      command.ListFlags(),
 		Min:        1,
 		Max:        1,

@@ -16,7 +16,7 @@ func personKeyRmCommand() *command.Command {
 	return &command.Command{
 		Name:       "rm",
 		Args:       "NAME FINGERPRINT",
-		Summary:    "remove a key, and end the login sessions that were started with it",
+		Summary:    "remove a key, and revoke the login sessions created with it",
 		Flags:      command.JSONFlags(false),
 		Min:        2,
 		Max:        2,

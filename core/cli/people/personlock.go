@@ -13,10 +13,10 @@ func personLockCommand() *command.Command {
 	return &command.Command{
 		Name:    "lock",
 		Args:    "NAME",
-		Summary: "lock a person out at once",
-		Help: `The person's login sessions and tokens end, and the plane refuses their keys. Invitations that
-they made or received become invalid. Their machines stay. After fleet person unlock, they
-can log in again and need new tokens.`,
+		Summary: "lock a user out immediately",
+		Help: `The plane revokes the user's login sessions and tokens, and refuses their keys. Invitations that
+they created or received become invalid. Their machines are not affected. After fleet person
+unlock, they can log in again, but need new tokens.`,
 		Flags:      command.JSONFlags(false),
 		Min:        1,
 		Max:        1,

@@ -15,7 +15,7 @@ import (
 func personLsCommand() *command.Command {
 	return &command.Command{
 		Name:    "ls",
-		Summary: "list persons and open invitations",
+		Summary: "list users and pending invitations",
 		Flags:   command.ListFlags(),
 		Run:     factory.Run(runPersonLs),
 	}

@@ -13,8 +13,8 @@ func personRmCommand() *command.Command {
 	return &command.Command{
 		Name:       "rm",
 		Args:       "NAME",
-		Summary:    "remove a person, or an open invitation",
-		Help:       "First give the person's machines to somebody else with fleet transfer.",
+		Summary:    "remove a user or a pending invitation",
+		Help:       "First give the user's machines to someone else with fleet transfer.",
 		Flags:      command.JSONFlags(false),
 		Min:        1,
 		Max:        1,

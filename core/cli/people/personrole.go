@@ -19,10 +19,10 @@ func personRoleCommand() *command.Command {
 	return &command.Command{
 		Name:    "role",
 		Args:    "NAME member|operator|owner",
-		Summary: "give a person another role",
-		Help: `The role applies at once, also to the person's tokens. A lower role ends their login
-sessions. Unless the role is owner, invitations that they made or received become invalid.
-Their machines, their orders and their SSH access stay.`,
+		Summary: "change a user's role",
+		Help: `The new role applies immediately, including to the user's tokens. Lowering a role revokes their
+login sessions. Unless the new role is owner, invitations that they created or received become
+invalid. Their machines, orders and SSH access are not affected.`,
 		Flags:      command.JSONFlags(false),
 		Min:        2,
 		Max:        2,

@@ -18,7 +18,7 @@ func personShowCommand() *command.Command {
 	return &command.Command{
 		Name:       "show",
 		Args:       "NAME",
-		Summary:    "show the keys, sessions, tokens and machines of a person",
+		Summary:    "show a user's keys, sessions, tokens and machines",
 		Flags:      command.JSONFlags(false),
 		Min:        1,
 		Max:        1,

@@ -25,15 +25,15 @@ func personUnlockCommand() *command.Command {
 	return &command.Command{
 		Name:    "unlock",
 		Args:    "NAME",
-		Summary: "let a locked person log in again",
-		Help: `All keys of the person stay, and fleet lists them. If a thief may have added keys, use --since
-with the time of the theft. It removes the keys that were added after that time, before the
-person is unlocked. --keep names keys that stay nevertheless.
+		Summary: "let a locked user log in again",
+		Help: `The user keeps all their keys, and fleet lists them. If an attacker may have added keys, pass
+--since with the time of the compromise. fleet then removes the keys added after that time
+before it unlocks the user. Use --keep to keep specific keys anyway.
 
---since also works for a person who is not locked. It then also ends the tokens that were
-created after that time, and their open invitations.`,
+--since also works for a user who is not locked. In that case it also revokes tokens created
+after that time, and their pending invitations.`,
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.since, "since", "", "remove the keys that were added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.String(&opts.since, "since", "", "remove keys added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 			command.Strings(&opts.keep, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
 		),
 		Min:        1,
@@ -118,7 +118,7 @@ const suspicious = 24 * time.Hour
 func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {
-		c.Notef("%s has no key left; invite them again: fleet person add %s --out %s", name, name, team.NewInviteFile(name))
+		c.Notef("%s has no keys left; invite them again: fleet person add %s --out %s", name, name, team.NewInviteFile(name))
 		return
 	}
 	c.Notef("keys of %s:", name)

@@ -30,7 +30,7 @@ func (o secretOutput) check(c *command.Call) error {
 	case o.path == "-":
 		return nil
 	case localstate.Exists(o.path):
-		return fault.Usagef("%s exists already", o.path).WithHint("--out needs a new file")
+		return fault.Usagef("%s already exists", o.path).WithHint("--out needs a new file")
 	case !localstate.Exists(filepath.Dir(o.path)):
 		return fault.Usagef("--out: no such directory: %s", filepath.Dir(o.path))
 	}
@@ -45,7 +45,7 @@ func (o secretOutput) write(c *command.Call, secret string) error {
 	}
 	err := durable.CreateFile(o.path, []byte(secret+"\n"), 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return fault.Usagef("%s exists already", o.path)
+		return fault.Usagef("%s already exists", o.path)
 	}
 	return err
 }

@@ -29,11 +29,11 @@ func webCommand() *command.Command {
 	return &command.Command{
 		Name:    "web",
 		Summary: "print a link to log in to the plane's web pages",
-		Help: `The link works once, within two minutes. It logs the browser in as you for one hour, so do not
-share it. The pages show machines, orders, the audit log and persons. You can also approve a
-machine there. On a terminal, fleet shows the link as a QR code too.`,
+		Help: `The link works once and expires after two minutes. It logs the browser in as you for one hour,
+so do not share it. The pages show machines, orders, the audit log and users, and let you
+approve machines. On a terminal, fleet also shows the link as a QR code.`,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code"),
-			command.String(&opts.pagesURL, "pages-url", "", "use `URL` for the link, if the plane has this second name for its pages").Env("FLEET_PAGES_URL")),
+			command.String(&opts.pagesURL, "pages-url", "", "use `URL` in the link, if the plane serves its web pages under this alternate name").Env("FLEET_PAGES_URL")),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWeb(ctx, c, opts) }),
 	}
 }
@@ -61,9 +61,9 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
 	}
 	if link.PagesURL != "" && !secondName {
-		c.Notef("the plane reports %s as a second name of its pages; if that URL belongs to your plane, use fleet web --pages-url %s", link.PagesURL, command.Quote(link.PagesURL))
+		c.Notef("the plane reports %s as an alternate URL for its web pages; if that URL belongs to your plane, use fleet web --pages-url %s", link.PagesURL, command.Quote(link.PagesURL))
 	} else if opts.pagesURL != "" && !secondName {
-		c.Notef("ignoring --pages-url, because this plane has no second name for its pages")
+		c.Notef("ignoring --pages-url, because this plane has no alternate URL for its web pages")
 	}
 	if plane.RootsPEM() != planeclient.SystemRoots && certificate != nil && !secondName {
 		c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate in")

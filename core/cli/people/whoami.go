@@ -23,7 +23,7 @@ func whoamiCommand() *command.Command {
 	return &command.Command{
 		Name:    "whoami",
 		Summary: "show who you are at the plane",
-		Help:    "Standard error names your key, and says where the identity and the key come from. It also lists the other planes that this computer knows.",
+		Help:    "On standard error, fleet shows your key, where the identity and the key come from, and the other planes that this workstation knows.",
 		Flags:   command.JSONFlags(false),
 		Run:     factory.Run(runWhoami),
 	}

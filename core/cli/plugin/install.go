@@ -26,11 +26,12 @@ func installCommand(b installenv.Build) *command.Command {
 		Help: `Machines get the installed probes and service managers with the next fleet install,
 fleet update or fleet artifact bundle.
 
-Files with the same name are builds of one plugin for different platforms. One of them
-must run on this computer. Give all builds at once, because they replace the former ones.`,
+Files with the same name are builds of one plugin for different platforms. One of them must be
+able to run on this workstation. Pass all builds in a single command, because they replace the
+previously installed ones.`,
 		Min:   1,
 		Max:   -1,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this computer; needs root")),
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this workstation; requires root")),
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }

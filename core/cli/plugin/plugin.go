@@ -19,16 +19,16 @@ func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "plugin",
 		Summary: "manage plugins",
-		Help: `fleet looks for plugins in $FLEET_PLUGIN_DIR, in $XDG_DATA_HOME/fleet/plugins, beside
-its own programs, and in /usr/lib/fleet/plugins, but never in PATH. Other users must not
-be able to write to a plugin or to a directory above it.
+		Help: `fleet looks for plugins in $FLEET_PLUGIN_DIR, in $XDG_DATA_HOME/fleet/plugins, next to its own
+programs, and in /usr/lib/fleet/plugins, but never in PATH. A plugin and its parent directories
+must not be writable by other users.
 
-fleet runs its own plugins if they match the file plugins.lock beside its programs. It
-runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.
+fleet runs its own plugins if they match the plugins.lock file next to its programs. It runs a
+vendor's plugin only after fleet plugin install has recorded its SHA-256.
 
-To connect with a vendor's transport, add --transport NAME and --transport-option KEY=VALUE
-to fleet install or fleet host link. The machine's link keeps them. A rule in
-~/.config/fleet/config.toml chooses a transport for many hosts:
+To connect with a vendor's transport, add --transport NAME and --transport-option KEY=VALUE to
+fleet install or fleet host link. The machine's link stores these settings. To choose a
+transport for many hosts, add a rule to ~/.config/fleet/config.toml:
 
   [[transport]]
   name = "socks5"
@@ -54,7 +54,7 @@ func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.
 		return e.Catalog, nil
 	}
 	if os.Geteuid() != 0 {
-		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change the plugins of all users").
+		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change plugins for all users").
 			WithHint("sudo %s --system", command.Quote(c.Without(systemFlag)...))
 	}
 	self, err := os.Executable()

@@ -33,16 +33,15 @@ func testCommand(b installenv.Build) *command.Command {
 		Name:    "test",
 		Args:    "PLUGIN|FILE",
 		Summary: "run the conformance suite on a plugin",
-		Help: `Without --host, the plugin runs against this computer and changes nothing. The exit
-code is 1 if a check failed.
+		Help: `Without --host, the plugin is tested on this workstation, and nothing is changed. The exit code
+is 1 if a check fails.
 
-With --host, the plugin runs against a machine over SSH, after the host key is
-confirmed. A service manager plugin registers, starts, stops and removes a test service
-there. The test service has its own name and no credential, and it needs an artifact for
-the machine's platform. fleet removes everything at the end. A probe changes nothing. A
-transport plugin carries SSH to the machine in every way that it supports; fleet
-provides the jump hosts and proxy commands for that. The transport gets the values of
---transport-option.`,
+With --host, the plugin is tested against a machine over SSH, once you have confirmed the host
+key. A service manager plugin registers, starts, stops and removes a test service there. The
+test service has its own name and no credential, and requires an artifact for the machine's
+platform. fleet removes everything afterwards. A probe changes nothing. A transport plugin is
+tested with every connection method it supports, using jump hosts and proxy commands that fleet
+provides, and receives the values of --transport-option.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.plugin},

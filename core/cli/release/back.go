@@ -30,30 +30,34 @@ func backCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "back",
 		Args:    "NAME [MACHINE…|SELECTOR]",
-		Summary: "publish the previous good version again",
-		Help: `The machines of the latest version or promotion return to the good version before it. Other rings
-stay as they are. With MACHINE or a selector, only those machines return. fleet asks for a
-selection if another ring has a later version, or is the only ring that fails its health check.
+		Summary: "roll a release back to its previous good version",
+		Help: `Machines on the latest version or promotion return to the good version before it. Other rings
+are not affected. With MACHINE or a selector, only those machines are rolled back. fleet
+requires a selection if another ring has a later version, or is the only ring whose health check
+is failing.
 
-If the latest version is not good, fleet cancels its waiting orders, and rolls back only the
-machines that may have begun it. That needs an upgraded team. A second command then goes one version
-further back, so it asks at a terminal and warns in a script.
+If the latest version is not good, fleet cancels its waiting orders and rolls back only the
+machines that may have started it. This requires an upgraded team. Running the command again
+then goes back one more version, so fleet asks for confirmation on a terminal and warns in a
+script.
 
-The earlier version gets a new number, so the machines run it again, with its files, pacing and
-window. In an upgraded team, each machine keeps its latest entry of --each. Only --to returns to
-a version that was taken back, so a second command does not undo the first. fleet never steps over
-an undecided version, and over a lost version only after a member has accepted the loss. Machines
-that keep a lost version leave it only if you select them. From a held version, fleet returns to
-the last one that is not held.
+The earlier version gets a new number, so machines run it again with its original files, pacing
+and window. In an upgraded team, each machine keeps its latest per-machine file (--each). Only
+--to can return to a version that was rolled back, so a second rollback does not undo the first.
 
-While machines wait for a rollback, the same command with --window only changes their window.
+fleet never skips an undecided version, and skips a lost version only after a member has
+accepted the loss. Machines that are still on a lost version are rolled back only if you select
+them. From a held version, fleet returns to the last version that is not held.
 
-fleet follows the orders as fleet run does, and has the same output and exit codes.`,
+While machines are waiting for a rollback, rerunning the command with --window changes only
+their window.
+
+fleet follows the orders like fleet run, with the same output and exit codes.`,
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.name},
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(opts.planFlags()...).With(
-			command.String(&opts.to, "to", "", "give the selected machines this good `VERSION`, as after a hotfix"),
+			command.String(&opts.to, "to", "", "install this good `VERSION` on the selected machines, for example after a hotfix"),
 			windowFlag(&opts.window),
 			keyring.Flag(&opts.signKey),
 		),

@@ -23,20 +23,20 @@ func getCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "get",
 		Args:    "NAME[=VERSION] DIR",
-		Summary: "write the scripts and files of a version into a directory",
-		Help: `Without VERSION, fleet takes the latest good version. DIR must be new or empty. It gets:
+		Summary: "write a version's scripts and files to a directory",
+		Help: `Without VERSION, fleet uses the latest good version. DIR must be new or empty. fleet writes:
 
   command                the command, or the script's name and arguments
   script, verify, undo   the scripts of --script, --verify and --undo
   files/                 the files of --file
-  each/                  with --entries, the present entry of each machine
+  each/                  with --entries, the current per-machine files
 
-fleet writes no variables and no input. The command needs a full member.`,
+Variables and input are not written. This command requires a member with full access.`,
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.version, &opts.dir},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.entries, "entries", "also write the entries of --each, which are often secrets"),
+			command.Bool(&opts.entries, "entries", "also write the per-machine files from --each, which often contain secrets"),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {

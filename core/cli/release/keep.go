@@ -17,16 +17,16 @@ func keepCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "keep",
 		Args:    "NAME",
-		Summary: "accept the versions of a release that are held or undecided",
-		Help: `If the team removes or narrows a key, the versions that this key has published are held: no member
-signs further orders for them, and machines stop their checks. With this command, an administrator
-sees each held version, and becomes its author. fleet then restores the checks and the waiting
-orders. No machine installs a version again.
+		Summary: "accept a release's held or undecided versions",
+		Help: `When the team removes or restricts a key, the versions published with that key are held: members
+sign no further orders for them, and machines stop their health checks. This command lets an
+administrator review each held version and become its author. fleet then restores the health
+checks and the waiting orders. No machine reinstalls the version.
 
-A version is undecided if its batch has ended, and no signature shows why. With this command, any
-full member signs that the version stays good.
+A version is undecided if its batch has stopped and no signature shows why. Any member with full
+access can use this command to sign that the version is still good.
 
-If you doubt the version, use fleet release back instead.`,
+If you do not trust the version, use fleet release back instead.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
@@ -51,7 +51,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 		for _, reason := range reasons {
 			c.Notef("%s", reason)
 		}
-		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign for it (yes/no)? ", r.Name)); err != nil {
+		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {
 			return err
 		}
 		steps, err := book.Keep(ctx, r)

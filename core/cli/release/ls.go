@@ -32,21 +32,22 @@ func lsCommand(via reach.Reach) *command.Command {
 		Name:    "ls",
 		Args:    "[NAME…]",
 		Summary: "show the releases, and which machines have them",
-		Help: `fleet shows each version that machines should have, with its selection. A machine counts in the
-first row that selects it, also while it is absent. fleet names the machines that are not current.
-With NAME, it lists every machine.
+		Help: `fleet shows each version that machines should have, along with its selection. Each machine is
+counted in the first row that selects it, even while it is absent. fleet names the machines that
+are not current. With NAME, it lists every machine.
 
   current    has the latest good version that selects it, or a version on trial
-  behind     lacks that version or its new entry; an order may be on its way
-  ahead      has a later version than it should have, as a former pilot does
+  behind     is missing that version or its new per-machine file; an order may
+             be pending
+  ahead      has a later version than it should, for example as a former pilot
   frozen     keeps its version because of the label fleet.freeze
   failed     has a failed order, or a version that is not good
-  unhealthy  is current, and the version's --verify fails now or has stopped
+  unhealthy  is current, but the version's --verify is failing or has stopped
 
-The states are the plane's word. --json always has all machines.
+These states are as reported by the plane. --json always includes all machines.
 
-A job without the team's key cannot know which version is good. It gets only the version that
-each machine has reported.`,
+A job without the team's key cannot tell which version is good. It sees only the version that
+each machine reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -194,7 +195,7 @@ func whereToLook(v *planner.VersionSummary) string {
 	case v.Batch != "":
 		return ": " + command.Quote("fleet", "order", "show", v.Batch)
 	case v.State == history.Unproven:
-		return ", and the plane has no orders for it; repeat the command that has published it"
+		return ", and the plane has no orders for it; rerun the command that published it"
 	}
 	return ""
 }

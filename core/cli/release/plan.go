@@ -21,7 +21,7 @@ func (opts *planOptions) planFlags() command.Flags {
 	return command.Flags{
 		command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
 		releasecmd.YesFlag(&opts.yes),
-		command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
+		command.Bool(&opts.Detach, "detach", "print the batch ID and do not wait"),
 		fanout.GroupFlag(&opts.Group),
 	}
 }

@@ -34,22 +34,23 @@ func promoteCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "promote",
 		Args:    "NAME=VERSION [MACHINE…|SELECTOR]",
-		Summary: "give a good version to further machines",
-		Help: `fleet adds a selection to a good version: by default, the selections of the earlier versions. The
-version keeps its number, so its pilots run nothing, and pilots with a later version keep that
-version. Nothing is uploaded. If the default selection covers several rings, fleet asks at a
-terminal and warns in a script.
+		Summary: "roll out a good version to more machines",
+		Help: `fleet adds a selection to a good version: by default, the selections of the earlier versions.
+The version keeps its number, so its pilot machines do not run it again, and pilots with a later
+version keep that version. Nothing is uploaded. If the default selection covers several rings,
+fleet asks for confirmation on a terminal and warns in a script.
 
-A promotion has its own pacing, and the version's window unless you give --window. If the
-promotion fails, the version stays good for its pilots. fleet refuses a version whose health check
-fails on all of its pilots.
+A promotion has its own pacing, and uses the version's window unless you pass --window. If the
+promotion fails, the version stays good for its pilots. fleet refuses to promote a version whose
+health check is failing on all of its pilots.
 
-The command needs a full member of an upgraded team. A job publishes the version again, for more
-machines. fleet follows the orders as fleet run does, and has the same output and exit codes.`,
+This command requires an upgraded team and a member with full access. A job should instead
+publish the version again with more machines selected. fleet follows the orders like fleet run,
+with the same output and exit codes.`,
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.version},
-		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), batchcmd.WindowFlags(&opts.window).For("the start"), opts.planFlags()).With(
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), batchcmd.WindowFlags(&opts.window).For("scheduling"), opts.planFlags()).With(
 			batchcmd.WithEachFlag(&opts.withEach),
 			keyring.Flag(&opts.signKey),
 		),
@@ -59,7 +60,7 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 			}
 			name, version, _ := strings.Cut(opts.version, "=")
 			if version == "" {
-				return fault.Usagef("name the version as NAME=VERSION, such as till=v5")
+				return fault.Usagef("specify the version as NAME=VERSION, such as till=v5")
 			}
 			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
 				return runPromote(ctx, c.Call, o, o.book.Release(name), version, opts)
@@ -79,7 +80,7 @@ func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Relea
 	}
 	mark := promotion.Version.Mark()
 	if promotion.Done && !c.WantsJSON() {
-		c.Notef("%s is already for %s; fleet release sync leaves missing orders", mark, promotion.For)
+		c.Notef("%s already covers %s; fleet release sync queues any missing orders", mark, promotion.For)
 		return nil
 	}
 	o.client.Batches.DryRun = opts.dryRun

@@ -18,24 +18,27 @@ func Command(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "release",
 		Summary: "keep machines at the current version of your software",
-		Help: `A release is a run that the team remembers. fleet run --release NAME=VERSION publishes a version:
-it stores the scripts, files, variables and options in the depot, sealed for the team, and leaves
-the orders. A release needs a team, also for one person, and a depot.
+		Help: `A release is a run that the team records, so that machines can catch up later. fleet run
+--release NAME=VERSION publishes a version: it stores the scripts, files, variables and options
+in the depot, encrypted for the team, and queues the orders. Releases require a depot and a
+team, even if you are its only member.
 
-A machine should have the latest good version that selects it. A version for a few pilots
-therefore leaves all other machines at their version, until you promote it. Such rings need an
+Each machine should have the latest good version that selects it. Publishing a version to a few
+pilot machines therefore does not affect the others until you promote it. Such rings require an
 upgraded team (fleet team upgrade).
 
-A version is good once its canaries have signed their success, or one machine if there are no
-canaries. Signed failures that stop its batch end that, and so does a member's fleet order cancel.
+A version becomes good once its canaries report signed successes, or once one machine does if
+there are no canaries. It stops being good if signed failures stop its batch, or if a member
+cancels the batch with fleet order cancel.
 
-Orders wait for 30 days. fleet admit, approve, install and label leave the orders that a machine
-lacks, and fleet release sync does so for all machines. The plane starts nothing by itself.
+Orders expire after 30 days. fleet admit, approve, install and label queue any orders that a
+machine is missing, and fleet release sync does so for all machines. The plane never starts
+anything on its own.
 
-The labels fleet.window and fleet.freeze say when a machine may change (fleet help label).
+The labels fleet.window and fleet.freeze control when a machine may change (fleet help label).
 
-A machine refuses a version that was signed before its present version. It keeps the --verify
-script of its version as a health check.
+A machine refuses a version that was signed before its current one. It keeps its version's
+--verify script as a health check.
 
 A program named fleet-release on your PATH replaces this command.`,
 		Replaceable: true,

@@ -38,7 +38,7 @@ type changeOptions struct {
 }
 
 func (o *changeOptions) flags() command.Flags {
-	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not ask at a terminal"), keyring.Flag(&o.signKey))
+	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not prompt for confirmation"), keyring.Flag(&o.signKey))
 }
 
 func removeCommand(via reach.Reach) *command.Command {
@@ -46,10 +46,10 @@ func removeCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "rm",
 		Args:    "NAME",
-		Summary: "forget a release",
-		Help: `fleet removes the versions, files and entries from the depot. The machines get an order to forget
-the version and its check, which replaces the release's waiting orders. What the release has
-installed stays. fleet does not wait for the machines.`,
+		Summary: "remove a release",
+		Help: `fleet removes the release's versions, files and per-machine files from the depot. Each machine
+gets an order to forget the version and its health check, which replaces the release's waiting
+orders. Whatever the release installed stays on the machines. fleet does not wait for them.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
@@ -65,7 +65,7 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	if err := planner.CheckRemovable(r); err != nil {
 		return err
 	}
-	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Forget %s with all its versions, files and entries (yes/no)? ", r.Name)); err != nil {
+	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Remove %s with all its versions, files and per-machine files (yes/no)? ", r.Name)); err != nil {
 		return err
 	}
 	sent, err := book.Remove(ctx, r)

@@ -24,7 +24,7 @@ func (o *selectOptions) flags() command.Flags {
 	return command.Flags{
 		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
 		command.Bool(&o.all, "all", "select all machines"),
-		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
+		command.Strings(&o.except, "except", "exclude `MACHINE`, which can be a range or a pattern"),
 	}
 }
 
@@ -44,7 +44,7 @@ func (o *selectOptions) selection(words []string) (_ *history.Selection, err err
 	case slices.ContainsFunc(o.labels, func(text string) bool { return strings.TrimSpace(text) == "" }):
 		return nil, fault.Usagef("--selector is empty")
 	case selects && len(words) > 0, o.all && len(o.labels) > 0:
-		return nil, fault.Usagef("give only one of MACHINE, --selector and --all")
+		return nil, fault.Usagef("use only one of MACHINE, --selector and --all")
 	case !selects && len(words) == 0 && len(o.except) > 0:
 		return nil, fault.Usagef("--except needs MACHINE, --selector or --all")
 	case !selects && len(words) == 0:
@@ -63,7 +63,7 @@ func expandNames(words []string) (names []string, _ error) {
 	for _, word := range words {
 		expanded, err := nameset.Expand(word)
 		if err != nil || word == "" {
-			return nil, fault.Usagef("%q is not the name of a machine, a range or a pattern", word)
+			return nil, fault.Usagef("%q is not a machine name, a range or a pattern", word)
 		}
 		names = append(names, expanded...)
 	}

@@ -48,33 +48,35 @@ func syncCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "sync",
 		Args:    "[NAME…]",
-		Summary: "leave the orders that machines lack",
-		Help: `Each machine that lacks the latest good version that selects it gets an order, with the version's
-pacing and window. That includes machines whose orders have expired. A machine that no version
-selects any more loses its waiting orders and the release's check. fleet does not wait for the
-machines. It also removes the versions that nobody needs from the depot.
+		Summary: "queue orders for machines that are missing a release",
+		Help: `fleet queues an order for each machine that is missing the latest good version that selects it,
+using that version's pacing and window. This includes machines whose orders expired. If no
+version selects a machine any more, its waiting orders and the release's health check are
+removed. fleet does not wait for the machines. It also removes unneeded versions from the depot.
 
---each adds entries for further machines to one release, and changes no entry.
+--each adds per-machine files for more machines to one release, without changing existing ones.
 
---again installs a machine's version once more, and concerns no other machine. With --each, the
-machine first gets its new entry, which all versions use from then on. The result does not change
-whether the version is good. --again needs an upgraded team.
+--again reinstalls a machine's version, without affecting other machines. With --each, the
+machine first gets its new per-machine file, which all versions use from then on. The result
+does not change whether the version is good. --again requires an upgraded team.
 
---accept-gap forgets the versions, promotions and entries that the depot has lost. A machine that has
-a lost version keeps it. Other machines get what the depot has; --dry-run shows that first.
-It needs an upgraded team; other teams use fleet run --accept-gap.
+--accept-gap forgets the versions, promotions and per-machine files that the depot has lost. A
+machine that has a lost version keeps it. Other machines get what remains in the depot; use
+--dry-run to preview that. This flag requires an upgraded team; other teams use fleet run
+--accept-gap.
 
-You can repeat the command. It prints nothing if there is nothing to do, so it suits cron. It
-signs orders, so it needs the key of a full member there.
+The command is safe to repeat and prints nothing if there is nothing to do, so it works well
+under cron. It signs orders, so the cron job needs the key of a member with full access.
 
-The exit code is 3 if a release is held or undecided, or if a machine cannot get its order.`,
+The exit code is 3 if a release is held or undecided, or if an order cannot be queued for a
+machine.`,
 		Max: -1,
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
-			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
-			command.Bool(&opts.AcceptGap, "accept-gap", "go on without the versions that the depot has lost"),
-			command.Strings(&opts.again, "again", "install the version once more on these `MACHINES`: names, or a selector such as site=moor"),
-			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
+			command.Bool(&opts.Failed, "failed", "also retry failed orders"),
+			command.Bool(&opts.AcceptGap, "accept-gap", "continue without the versions that the depot has lost"),
+			command.Strings(&opts.again, "again", "reinstall the version on these `MACHINES`: names, or a selector such as site=moor"),
+			command.String(&opts.each, "each", "", "first add the per-machine files in `DIR` that the release does not have").SetAnywhere(&opts.eachSet),
 			windowFlag(&opts.Window),
 			releasecmd.YesFlag(&opts.yes),
 			batchcmd.WithEachFlag(&opts.WithEach),
@@ -109,7 +111,7 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	case len(opts.again) == 0:
 		return nil
 	case slices.Contains(opts.again, "-l") || slices.Contains(opts.again, "--selector"):
-		return fault.Usagef("--again takes a selector without -l").WithSteps(remedy.Fix("leave out -l, as in --again site=moor"))
+		return fault.Usagef("--again takes a selector without -l").WithSteps(remedy.Fix("omit -l, as in --again site=moor"))
 	case len(releases) == 0:
 		return fault.Usagef("--again needs the name of one release")
 	case len(releases) > 1:
@@ -149,9 +151,9 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	case err != nil:
 		return err
 	case slices.ContainsFunc(steps, release.Step.HasFailed):
-		return fault.New(fault.Partial, "partial", "some machines still lack their orders")
+		return fault.New(fault.Partial, "partial", "could not queue orders for some machines")
 	case len(steps) == 0 && c.Interactive() && !c.WantsJSON():
-		c.Notef("no machine lacks an order")
+		c.Notef("no machines need an order")
 	}
 	return nil
 }

@@ -17,23 +17,24 @@ func cACommand() *command.Command {
 	return &command.Command{
 		Name:    "ca",
 		Args:    "--to PIN|FILE|system [--leave MACHINE…]",
-		Summary: "change the root certificate of the plane on all machines",
-		Help: `First run planed ca new-root on the plane's host. It creates a root and prints its pin. After
-a SIGHUP, the plane uses a certificate that both roots verify.
+		Summary: "change the plane's root certificate on all machines",
+		Help: `First run planed ca new-root on the plane's host, which creates a root and prints its pin. After
+a SIGHUP, the plane serves a certificate that is valid under both roots.
 
-fleet signs the new root with your SSH key, because a machine accepts it only from one of its
-signers (fleet install --signers). A machine tests a connection that only the new root
-verifies. It keeps the old root if that fails.
+fleet signs the new root with your SSH key, because machines accept a root only from one of
+their signers (fleet install --signers). Each machine tests a connection using only the new
+root, and keeps the old root if that fails.
 
-The steps are those of fleet rotate gate. After the last step, machines and this computer do
-not trust the old root. A machine that was offline returns by itself, also after several
-rotations. planed ca renew ends that, and refuses while a machine is missing.
+The steps are the same as for fleet rotate gate. After the last step, machines and this
+workstation no longer trust the old root. A machine that was offline catches up automatically,
+even after several rotations. That is no longer possible after planed ca renew, which therefore
+refuses to run while a machine is missing.
 
---to system moves the machines to a public certificate (planed serve --tls-cert), which the
-roots of their systems verify. --to PIN moves them back.
+--to system switches machines to a public certificate (planed serve --tls-cert), verified
+against their system roots. --to PIN switches them back.
 
---abort signs the old root again. After the rotation, other people must log in again with the
-new pin, which fleet team use does for a team. If --timeout ends first, the exit code is 8.`,
+--abort signs the old root again. After the rotation, other users must log in again with the new
+pin; in a team, fleet team use does this. If --timeout expires first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
 		Max:   -1,
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),

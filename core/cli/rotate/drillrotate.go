@@ -24,21 +24,21 @@ func drillRotateCommand() *command.Command {
 	var opts drillRotateOptions
 	return &command.Command{
 		Name:    "rotate",
-		Summary: "rehearse a rotation of the gate token, and list the stragglers",
-		Help: `Machines fetch and use a temporary version of the token, and then return to the current one.
-fleet lists the machines that did not take part. They would delay a real rotation. The exit
-code is 3 if there are any, or 8 if all of them are merely away.
+		Summary: "rehearse a gate token rotation, and list the stragglers",
+		Help: `Machines fetch and use a temporary version of the token, then return to the current one. fleet
+lists the machines that did not take part, because they would delay a real rotation. The exit
+code is 3 if there are any, or 8 if all of them are simply offline.
 
-The drill never locks out a machine, so it can run from cron. A second drill joins one that
-is already running.`,
-		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "end the drill after `D` at the latest"), quietFlag(&opts.quiet)),
+A drill never locks out a machine, so it is safe to run from cron. A second drill joins the one
+that is already running.`,
+		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "stop the drill after at most `D`"), quietFlag(&opts.quiet)),
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrillRotate(ctx, c, opts) }),
 	}
 }
 
 func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOptions) error {
 	if opts.timeout <= 0 {
-		return fault.Usagef("--timeout must be more than 0")
+		return fault.Usagef("--timeout must be greater than 0")
 	}
 	_, client, err := c.Factory.Connect()
 	if err != nil {

@@ -24,25 +24,26 @@ func gateCommand() *command.Command {
 		Help: `The plane creates the next version of the token. The rotation has four steps:
 
   widen   the plane accepts both versions
-  roll    machines fetch the new version with their checks
-  prove   nobody has used the old version for longer than the slowest interval
+  roll    machines fetch the new version when they check in
+  prove   the old version goes unused for longer than the slowest interval
   narrow  the plane refuses and erases the old version
 
 The plane continues the rotation even if you interrupt this command. Run it again to
 follow the rotation.
 
-The plane does not start the last step while a machine still uses the old version. fleet
-lists these stragglers. Bring them back, delete them, or name them with --leave. A machine
-that you name with --leave fetches the new token by itself when it is back. For unknown
-callers, fleet lists the path that they call. Name that path with --leave. --leave-absent suits
-cron: it also leaves the machines that fall asleep during the rotation.
+The plane does not start the last step while any machine still uses the old version. fleet lists
+these stragglers: bring them back online, delete them, or skip them with --leave. A skipped
+machine fetches the new token automatically when it returns. For unknown callers, fleet lists
+the path they request, which you can also pass to --leave. --leave-absent is useful under cron,
+because it also skips machines that go offline during the rotation.
 
-Images and admissions with a join token keep working. fleet first names those without one.
+Images and admission files that contain a join token keep working. Before it starts, fleet lists
+those that do not.
 
-If --timeout ends first, the exit code is 8 and the rotation continues. This command needs an
-owner, or an owner's token with the scopes read and rotate.`,
+If --timeout expires first, the exit code is 8 and the rotation continues. This command requires
+the owner role, or an owner's token with the read and rotate scopes.`,
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(
-			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are not present"),
+			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are offline"),
 		),
 		Max: -1,
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
@@ -111,6 +112,6 @@ func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	// After another kind of failure, the next call tries again.
 	if _, err := m.client.SteerRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
 		m.refused = true
-		m.call.Notef("fleet: warning: cannot leave the machines that are away: %s", err)
+		m.call.Notef("fleet: warning: cannot skip the offline machines: %s", err)
 	}
 }

@@ -20,11 +20,11 @@ func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *localstate.Pla
 	files, err := staleimages.Find(ctx, factory.TeamSession(c, plane, ""), client)
 	// The rotation itself reports a plane that is away or wants a login.
 	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
-		c.Notef("fleet: warning: cannot tell which images and admissions contain the current %s: %s", materialName(kind), err)
+		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialName(kind), err)
 	}
 	ended := files.EndedBy(kind)
 	if len(ended.Images) > 0 {
-		c.Notef("fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command that builds each one again",
+		c.Notef("fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
 			materialName(kind), fanout.Counted(ended.Images))
 	}
 	if len(ended.Admissions) > 0 {

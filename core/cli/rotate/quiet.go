@@ -81,5 +81,5 @@ func (l *failureLog) summary(err error, machines int) error {
 	slices.Sort(l.lines)
 	shown := l.lines[:min(len(l.lines), maxSummarized)]
 	return fault.New(exit.Status, "not_rotated", "%d of %d machines have not rotated", len(l.lines), machines).
-		WithHint("%s\nwithout --quiet, the command prints the result of each machine", strings.Join(shown, "\n"))
+		WithHint("%s\nrun without --quiet to see the result for each machine", strings.Join(shown, "\n"))
 }

@@ -37,8 +37,8 @@ type rolloutOptions struct {
 
 func (o *rolloutOptions) flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.status, "status", "show the current or last rotation, and change nothing"),
-		command.Bool(&o.resume, "resume", "wait for the current rotation, and start no new one"),
+		command.Bool(&o.status, "status", "show the current or last rotation without changing anything"),
+		command.Bool(&o.resume, "resume", "wait for the current rotation instead of starting a new one"),
 		command.Bool(&o.abort, "abort", "return to the previous version"),
 		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
 		quietFlag(&o.quiet),
@@ -55,9 +55,9 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 	}
 	switch {
 	case len(c.Args) > 0 && len(o.leave) == 0:
-		return fault.Usagef("unexpected argument %q: name machines with --leave", c.Args[0])
+		return fault.Usagef("unexpected argument %q: specify machines with --leave", c.Args[0])
 	case modes > 1:
-		return fault.Usagef("--status, --resume and --abort exclude each other")
+		return fault.Usagef("use only one of --status, --resume and --abort")
 	case modes > 0 && o.toSet:
 		return fault.Usagef("--to cannot be used with --status, --resume or --abort")
 	case modes == 0 && kind != wire.MaterialGate && !o.toSet && len(o.leave) == 0:
@@ -261,7 +261,7 @@ func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, 
 			}
 		}
 		if r.State == wire.RotationDone && !c.WantsJSON() {
-			c.Notef("earlier backups lack this rotation; if you installed the server with planed setup, run: sudo planed backup --server")
+			c.Notef("earlier backups do not include this rotation; if you installed the server with planed setup, run: sudo planed backup --server")
 		}
 		if r.State != wire.RotationRunning {
 			return r, nil
@@ -304,5 +304,5 @@ func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
 		words = r.Problem
 	}
 	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Clean(words)).
-		WithHint("fleet rotate %s --resume continues to wait; --leave skips a straggler; --abort returns to the previous version", phrase.RotateVerb(r.Kind))
+		WithHint("fleet rotate %s --resume keeps waiting; --leave skips a straggler; --abort returns to the previous version", phrase.RotateVerb(r.Kind))
 }

@@ -42,29 +42,29 @@ func rotateCommand() *command.Command {
 		Name:    "rotate",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "rotate the credentials of machines",
-		Help: `With its next check, a machine learns that it must rotate, and creates its new secret itself.
+		Help: `At its next check-in, the machine learns that it must rotate and generates its own new secret.
 The old secret works until the machine uses the new one. An absent or stopped machine rotates
-when it is back. A second request joins the first, so the command can run from cron.
+when it returns. A second request joins the first, so the command is safe to run from cron.
 
-A rotation locks out one of two hosts that share an identity. A suspected clone therefore
-fails, unless you name it and omit --older-than.
+If two hosts share an identity, a rotation locks one of them out. Rotation therefore fails for a
+suspected clone, unless you name the machine explicitly and omit --older-than.
 
---kind mtls changes machines to client certificates. The plane issues them for a few hours at a
-time, and the private key never leaves the machine. --kind bearer changes machines back to a
-secret. The old credential works until the new one does.
+--kind mtls switches machines to client certificates. The plane issues them for a few hours at a
+time, and the private key never leaves the machine. --kind bearer switches machines back to a
+secret. The old credential stays valid until the new one works.
 
-The status of a result is one of these:
+Each result has one of these statuses:
 
   done       the machine has rotated
-  requested  the machine has not answered yet
+  requested  the machine has not responded yet
   deferred   the machine cannot rotate yet, for example because its disk is full
-             or it does not reach the plane's listener for certificates; it
-             keeps trying
+             or it cannot reach the plane's certificate listener; it keeps
+             trying
   failed     the request failed
 
-With --wait, the exit code is 8 if --timeout ends first. It is 3 if one of several machines
-has failed or is deferred. --quiet prints nothing about a machine that is away, and fails for a
-machine that cannot rotate. A token needs the scopes read and rotate.`,
+With --wait, the exit code is 8 if --timeout expires first, and 3 if one of several machines
+failed or was deferred. --quiet prints nothing for offline machines, and fails if a machine
+cannot rotate. A token needs the read and rotate scopes.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.kind, "kind", "", "change the credential to `KIND`: bearer or mtls").SetAnywhere(&opts.kindSet),
 			command.Duration(&opts.olderThan, "older-than", 0, "only credentials that are at least `D` old"),
@@ -154,7 +154,7 @@ type credentialRotation struct {
 func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	failed := fanout.Outcome{Status: wire.StatusFailed}
 	if r.clones[one.ID] {
-		return failed, fault.New(fault.Refused, wire.ConcernClone, "skipped, because two hosts seem to share its identity").
+		return failed, fault.New(fault.Refused, wire.ConcernClone, "skipped, because two hosts appear to share this machine's identity").
 			WithHint("shut down the copy, then run: fleet rotate %s", command.Quote(one.ID))
 	}
 	m, err := r.request(ctx, one.ID)
@@ -167,12 +167,12 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	}
 	if b := wire.FindBlocker(m.Readiness.Blockers, wire.CodeDiskForgets); b != nil {
 		name := phrase.MachineName(m.Name, m.ID)
-		return failed, fault.New(fault.Refused, b.Code, "%s does not rotate, because its next boot would lock it out: %s", name, b.Detail).
-			WithHint("%s\nthe request stays open, and the machine follows it afterwards", phrase.RemedyOf(*b, name))
+		return failed, fault.New(fault.Refused, b.Code, "%s cannot rotate, because it would be locked out after its next boot: %s", name, b.Detail).
+			WithHint("%s\nthe request stays open, and the machine will rotate once this is fixed", phrase.RemedyOf(*b, name))
 	}
 	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status
 		words, hint := reasonForDelay(m)
-		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s does not rotate: %s", one.Label(), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
+		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s is not rotating: %s", one.Label(), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
 	}
 	if !r.opts.wait {
 		return unrotated(m, asked), nil
@@ -299,7 +299,7 @@ func rotationBlocker(m wire.Machine) *wire.Blocker {
 	return &m.Readiness.Blockers[i]
 }
 
-const requestStaysOpen = "the request stays open; fleet show displays it"
+const requestStaysOpen = "the request stays open; you can see it with fleet show"
 
 // reasonForDelay returns the reason why a machine has not rotated yet, and a hint for the person.
 func reasonForDelay(m wire.Machine) (words, hint string) {
@@ -311,17 +311,17 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 		return "it cannot save its new credential: " + b.Detail, phrase.RemedyOf(*b, phrase.MachineName(m.Name, m.ID))
 	case isBehind(m):
 		return "it uses an outdated credential: its disk was restored or copied",
-			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", m.ID)
+			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and reinstall it", m.ID)
 	case isStuck(m):
-		return "it has begun a rotation and does not finish it", "fleet logs " + name + " --request --wait"
+		return "it started a rotation but has not finished it", "fleet logs " + name + " --request --wait"
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "it is stopped and will rotate after it is started", "fleet start " + name
 	case m.Presence == wire.Never:
-		return "it has never checked in and will rotate after its first check", requestStaysOpen
+		return "it has never checked in and will rotate after its first check-in", requestStaysOpen
 	case m.Presence != wire.Present:
-		return "it is absent and will rotate when it is back", requestStaysOpen
+		return "it is absent and will rotate when it returns", requestStaysOpen
 	}
-	return "it will rotate during one of its next checks", requestStaysOpen
+	return "it will rotate during one of its next check-ins", requestStaysOpen
 }
 
 func notRotated(m wire.Machine, limit time.Duration) error {
@@ -330,5 +330,5 @@ func notRotated(m wire.Machine, limit time.Duration) error {
 	if isBehind(m) {
 		code = wire.CodeBehind
 	}
-	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, phrase.MachineName(m.Name, m.ID), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
+	return fault.New(fault.NotYet, code, "%[2]s did not rotate within %[1]v: %[3]s", limit, phrase.MachineName(m.Name, m.ID), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
 }

@@ -23,7 +23,7 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 		"full disk": {full, wire.StatusDeferred, "not_yet", []string{"no space left on device", "make room"}},
 		"behind": {func(m *wire.Machine) {
 			m.Presence, m.Credential.BehindAt = wire.Absent, &wire.Time{Time: m.LastCheck.Add(time.Minute)}
-		}, wire.StatusRequested, wire.CodeBehind, []string{"outdated", "install it again"}},
+		}, wire.StatusRequested, wire.CodeBehind, []string{"outdated", "reinstall it"}},
 		"full and silent since": {func(m *wire.Machine) { full(m); m.Presence = wire.Absent }, wire.StatusRequested, "not_yet", []string{"absent", "when it is back"}},
 		"stopped": {func(m *wire.Machine) {
 			m.Presence, m.Lifecycle.State = wire.Absent, wire.LifecycleStopped

@@ -152,7 +152,7 @@ func (s *signedMover) recordWithSystemRoots(ctx context.Context, plane *localsta
 	case s.newValue != "" && hasValue(s.material, r.Value, s.newValue):
 		return plane.SetRoots(ctx, s.newValue)
 	default:
-		s.call.Notef("this computer still trusts what it trusted before; to change that, run fleet login %s with the new --ca-pin", plane.URL())
+		s.call.Notef("the root that this workstation trusts is unchanged; to update it, run fleet login %s with the new --ca-pin", plane.URL())
 	}
 	return nil
 }
@@ -168,8 +168,8 @@ func (s *signedMover) checkPublicCertificate(ctx context.Context) error {
 	if err == nil || fault.Of(err).Code == wire.CodeLoginRequired {
 		return nil
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "the system's roots do not verify the plane: %s", err).
-		WithHint("first start the plane with planed serve --tls-cert FILE --tls-key FILE; machines keep working meanwhile")
+	return fault.New(fault.Refused, wire.CodeConflict, "cannot verify the plane's certificate with the system roots: %s", err).
+		WithHint("first start the plane with planed serve --tls-cert FILE --tls-key FILE; machines keep working in the meantime")
 }
 
 // newRoot returns the root that --to names as PEM, or wire.SystemRoots.
@@ -246,7 +246,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 			trouble = err.Error()
 		}
 		if trouble != "" && trouble != s.trouble && ctx.Err() == nil {
-			s.call.Notef("the rotation waits until this computer can reach the plane at %s: %s", r.ToValue, trouble)
+			s.call.Notef("the rotation is waiting until this workstation can reach the plane at %s: %s", r.ToValue, trouble)
 		}
 		s.trouble = trouble
 	}

@@ -56,8 +56,8 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
 	if most := wire.HighestVersion(now); st.Version > most {
-		return fault.New(fault.Refused, wire.CodeConflict, "cannot sign the new URL or root: the plane asks for version %d, but this computer's clock allows at most %d", st.Version, most).
-			WithHint("check the clock of this computer, and try again in a minute; if the error persists, the plane may have been taken over")
+		return fault.New(fault.Refused, wire.CodeConflict, "cannot sign the new URL or root: the plane requested version %d, but this workstation's clock allows at most %d", st.Version, most).
+			WithHint("check this workstation's clock, and try again in a minute; if the error persists, the plane may be compromised")
 	}
 	known, err := s.plane.URLs()
 	if err != nil {

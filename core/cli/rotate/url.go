@@ -14,22 +14,21 @@ func uRLCommand() *command.Command {
 	return &command.Command{
 		Name:    "url",
 		Args:    "--to URL [--leave MACHINE…]",
-		Summary: "change the URL of the plane on all machines",
-		Help: `The plane must be reachable at both URLs until the rotation ends. Use a second name for the
-same address, or start planed serve with --listen twice.
+		Summary: "change the plane's URL on all machines",
+		Help: `The plane must be reachable at both URLs until the rotation finishes. Use a second name for the
+same address, or pass --listen twice to planed serve.
 
-fleet signs the new URL with your SSH key, because a machine accepts it only from one of its
-signers (fleet install --signers). A machine tests the new URL first. It keeps the old one if
-the plane does not answer there.
+fleet signs the new URL with your SSH key, because machines accept a URL only from one of their
+signers (fleet install --signers). Each machine tests the new URL first, and keeps the old one
+if the plane does not respond there.
 
-The steps are those of fleet rotate gate. In the first step, the plane gets a certificate for
-both URLs, and this command connects to the new one. After the last step, the old URL
-only tells machines the new one. A machine that was offline returns by itself as long as the
-old URL leads to the plane.
+The steps are the same as for fleet rotate gate. In the first step, the plane gets a certificate
+for both URLs, and this command connects to the new one. After the last step, the old URL only
+redirects machines to the new one. A machine that was offline catches up automatically, as long
+as the old URL still points to the plane.
 
---abort signs the old URL again. After the rotation, other people must log in at the new URL,
-which fleet team use does for a team.
-If --timeout ends first, the exit code is 8.`,
+--abort signs the old URL again. After the rotation, other users must log in at the new URL; in
+a team, fleet team use does this. If --timeout expires first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("new `URL`, https://HOST[:PORT]")...),
 		Max:   -1,
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runURL(ctx, c, opts) }),

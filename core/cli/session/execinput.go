@@ -20,7 +20,7 @@ const maxSharedInput = 64 << 20
 // command starts, so that no machine runs half a script.
 func sharedInput(c *command.Call) ([]byte, error) {
 	if command.IsTerminal(c.Stdin) {
-		c.Notef("fleet: type the input for all machines, and end it with Ctrl-D")
+		c.Notef("fleet: type the input for all machines, then press Ctrl-D")
 	}
 	input, err := io.ReadAll(io.LimitReader(c.Input(), maxSharedInput+1))
 	if err != nil {

@@ -37,37 +37,37 @@ func forwardCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "forward",
 		Args:    "MACHINE [[BIND:]PORT:]TARGET…",
-		Summary: "forward a local port to a machine, or a machine's port to this computer",
+		Summary: "forward a local port to a machine, or a machine's port to this workstation",
 		Help: `TARGET is a TCP port on the machine's loopback interface, the path of a UNIX socket on the
-machine, or agent. PORT is the local port. 0 means any free port, which fleet prints. Without
-PORT, both ports are the same. BIND is a local loopback address, by default 127.0.0.1. Every
-user of this computer can connect to the port.
+machine, or the word agent. PORT is the local port; 0 picks a free port, which fleet prints.
+Without PORT, both ports are the same. BIND is a local loopback address, 127.0.0.1 by default.
+Any user on this workstation can connect to the port.
 
   8080                                    the same port on both sides
   0:8080                                  any free local port
   5432:/run/postgresql/.s.PGSQL.5432      from a port to a socket
   0:agent                                 the agent's API; see below
 
-The forward runs until you interrupt it. If the connection to the machine is lost, open
-connections through the port are lost too. New connections reach the machine again. At a
-terminal, fleet asks for a new meeting if it needs one. With --session, the forward ends when
-that session ends.
+The forward runs until you interrupt it. If the connection to the machine drops, open
+connections through the port drop too, but new ones reach the machine again. On a terminal,
+fleet requests a new relayed connection when needed. With --session, the forward stops when that
+session exits.
 
-With --reverse, PORT is on the machine's loopback interface, and TARGET is a loopback port or
-a UNIX socket of this computer. Every account on the machine can connect to the port. To admit
-only the machine's own account, give the path of a new socket instead of PORT:
+With --reverse, PORT is on the machine's loopback interface, and TARGET is a loopback port or a
+UNIX socket on this workstation. Any account on the machine can connect to the port. To allow
+only the agent's account, pass the path of a new socket instead of PORT:
 
   fleet forward --reverse box 3000
   fleet forward --reverse box '~/mcp.sock:3000'
 
-PORT:agent serves the agent's API to programs that cannot use its UNIX socket. Create a token
-of at least 32 characters and write it to the standard input of this command. Each request
-must then have the header "Authorization: Bearer TOKEN". All other requests, and all requests
-of browsers, are refused.`,
+PORT:agent serves the agent's API to programs that cannot use its UNIX socket. Create a token of
+at least 32 characters and write it to the standard input of this command. Each request must
+then have the header "Authorization: Bearer TOKEN". All other requests, and all requests from
+browsers, are refused.`,
 		Min: 2, Max: -1,
 		Positional: []*string{&opts.machine},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this computer").Alias("R"),
+			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this workstation").Alias("R"),
 			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").SetAnywhere(&opts.sessionSet),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runForward(ctx, c, via, opts) }),
@@ -324,7 +324,7 @@ func (f *forwarding) whyOver(ctx context.Context, session string) error {
 		var s *wire.Session
 		s, err = f.client.Session(ctx, session)
 		if fault.CodeOf(err) == wire.CodeNotFound || (err == nil && sessionEnded(*s)) {
-			return fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", session)
+			return fault.New(fault.Failure, "session_ended", "session %s exited, so forwarding stopped", session)
 		}
 	}
 	switch {

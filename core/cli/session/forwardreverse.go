@@ -37,11 +37,11 @@ func parseReverse(word string) (reverseSpec, error) {
 		s = reverseSpec{listen: word[:colon], target: word[colon+1:]}
 	}
 	if port, err := strconv.ParseUint(s.target, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.target, "/") {
-		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this computer")
+		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this workstation")
 	}
 	if strings.HasPrefix(s.listen, "/") || strings.HasPrefix(s.listen, "~/") {
 		if strings.Contains(s.listen, ":") {
-			return bad("TARGET is always on this computer, so omit the host")
+			return bad("TARGET is always on this workstation, so omit the host")
 		}
 		return s, nil
 	}
@@ -66,7 +66,7 @@ func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot connect to %s on this computer: %w", s.target, err)
+		return nil, fmt.Errorf("cannot connect to %s on this workstation: %w", s.target, err)
 	}
 	return conn, nil
 }

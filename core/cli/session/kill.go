@@ -30,10 +30,11 @@ func killCommand(via reach.Reach) *command.Command {
 		Name:    "kill",
 		Args:    "MACHINE SESSION",
 		Summary: "send a signal to a session",
-		Help: "SESSION is one of your names, an ID, or the start of an ID. TERM asks the command to end; KILL ends it. TERM, KILL, INT, QUIT and HUP go to every process that the command has started. " +
-			"When the command has ended, the others get ten seconds before SIGKILL. An order that gets one of these signals fails, whatever its exit code. " +
-			"Any other signal goes to the command's process group. Without --signal, a shell also gets HUP, because it ignores TERM. " +
-			"fleet waits two seconds for the end, and says if the session still runs.",
+		Help: "SESSION is the name of one of your sessions, an ID, or an ID prefix. TERM asks the command to exit; KILL forces it to. " +
+			"TERM, KILL, INT, QUIT and HUP are sent to every process that the command started. Once the command exits, the remaining " +
+			"processes have ten seconds before SIGKILL. An order that receives one of these signals fails, regardless of its exit " +
+			"code. Any other signal is sent to the command's process group. Without --signal, a shell also gets HUP, because it " +
+			"ignores TERM. fleet waits two seconds for the session to exit, and reports if it is still running.",
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.session},
 		Flags: command.JSONFlags(false).With(
@@ -98,11 +99,11 @@ func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *w
 }
 
 func noteStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
-	next := remedy.Fix("to force its end", "kill", machine, session.ID, "--signal", "KILL")
+	next := remedy.Fix("to force it to exit", "kill", machine, session.ID, "--signal", "KILL")
 	if shortName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
 		next = remedy.Look("to see its state", "sessions", machine, "--running")
 	}
-	c.Notef("fleet: the session has the signal, but has not ended yet; %s", next.Sentence())
+	c.Notef("fleet: the signal was sent, but the session is still running; %s", next.Sentence())
 }
 
 func shortName(signal string) string { return strings.TrimPrefix(strings.ToUpper(signal), "SIG") }

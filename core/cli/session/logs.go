@@ -35,12 +35,12 @@ func logsCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "logs",
 		Args:    "MACHINE…|SELECTOR",
-		Summary: "show the log of the agent",
-		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in its data field, " +
-			"or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet connects " +
-			"again after a lost connection or a restart of the agent, and continues where the log stopped.\n\n" +
-			"--request needs no SSH. The machine uploads at most 256 KiB of its log to the plane after its next check. " +
-			"For 24 hours, the machine's owner and the plane's operators and owners can read that log with --uploaded.",
+		Summary: "show the agent's log",
+		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in " +
+			"its data field, or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet " +
+			"reconnects if the connection drops or the agent restarts, and continues where it left off.\n\n--request works without " +
+			"SSH. The machine uploads at most 256 KiB of its log to the plane after its next check-in. For 24 hours, the machine's " +
+			"owner and the plane's operators and owners can read that log with --uploaded.",
 		Max: -1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
@@ -49,7 +49,7 @@ func logsCommand(via reach.Reach) *command.Command {
 			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
 			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
 			command.Duration(&opts.timeout, "timeout", planeops.AnswerWait, "with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
-			command.Bool(&opts.uploaded, "uploaded", "print the log that the machine uploaded last"),
+			command.Bool(&opts.uploaded, "uploaded", "print the machine's most recently uploaded log"),
 		}.With(logsSpec.Flags()...),
 		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
@@ -67,9 +67,9 @@ func (opts *logsOptions) check() error {
 	case opts.lines < 0:
 		return fault.Usagef("-n must be at least 0, not %d", opts.lines)
 	case opts.request && opts.uploaded:
-		return fault.Usagef("--request and --uploaded exclude each other").WithHint("--request --wait asks for the log and prints it")
+		return fault.Usagef("cannot use --request with --uploaded").WithHint("--request --wait requests the log and prints it")
 	case opts.follow && (opts.request || opts.uploaded):
-		return fault.Usagef("-f needs SSH, so it does not work with --request or --uploaded")
+		return fault.Usagef("cannot use -f with --request or --uploaded, because it requires SSH")
 	case opts.wait && !opts.request:
 		return fault.Usagef("--wait needs --request")
 	case opts.timeoutGiven && !opts.wait:
@@ -165,7 +165,7 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{Document: m, Words: "requested", Show: func(c *command.Call) error {
-			c.Notef("%s: the log is requested; %s", one.Label(), planeops.WhenAnswered(m))
+			c.Notef("%s: log requested; %s", one.Label(), planeops.WhenAnswered(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
 			return nil
 		}}, nil

@@ -40,7 +40,7 @@ func rshCommand(via reach.Reach) *command.Command {
 		command.Bool(&opts.noInput, "n", "do not read standard input"),
 		command.Bool(&opts.terminal, "t", "run the command in a terminal"),
 		command.Bool(&opts.noTerminal, "T", "never use a terminal"),
-		command.Strings(&opts.sshOptions, "o", "`OPTION` of ssh; only User, SendEnv and ForwardAgent=no have an effect"),
+		command.Strings(&opts.sshOptions, "o", "ssh `OPTION`; only User, SendEnv and ForwardAgent=no have an effect"),
 		command.Bool(&opts.checkOnly, "G", "only check the arguments; git uses this flag to recognize ssh"),
 		opts.sshAgent.flag(),
 		command.Bool(&opts.noSSHAgent, "a", "do not forward your ssh-agent"),
@@ -55,13 +55,13 @@ func rshCommand(via reach.Reach) *command.Command {
 		Name:    "rsh",
 		Args:    "[USER@]MACHINE [CMD…]",
 		Summary: "run a command as ssh does, for rsync and git",
-		Help: `fleet joins the words of CMD with spaces, and the account's shell runs that line. The command
-gets standard input. Without CMD, fleet starts the login shell. The exit codes are those of
-fleet exec. If fleet ends before the command, the machine closes the command's input and
-output, as sshd does.
+		Help: `fleet joins the words of CMD with spaces and runs the result in the account's shell. The command
+receives standard input. Without CMD, fleet starts a login shell. The exit codes are the same as
+for fleet exec. If fleet exits before the command does, the machine closes the command's input
+and output, as sshd does.
 
-The link of the machine decides how fleet connects. fleet therefore ignores the flags -4, -6,
--C, -q and -x of ssh, and refuses -p, -i, -F and -J.
+The machine's link determines how fleet connects. fleet therefore ignores the ssh flags -4, -6,
+-C, -q and -x, and rejects -p, -i, -F and -J.
 
   rsync -a -e 'fleet rsh' site/ box:www/
   GIT_SSH_COMMAND='fleet rsh' git clone box:src/app`,

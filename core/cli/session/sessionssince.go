@@ -85,14 +85,14 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 		}
 	}
 	if len(g.Rows) == 0 {
-		c.Notef("nothing is recorded for that time")
+		c.Notef("no activity was recorded in that period")
 		return nil
 	}
 	if shortest != "" {
-		defer c.Notef("the record of %s reaches back only to %s", shortest, since.Local().Format(time.DateTime))
+		defer c.Notef("the activity log of %s goes back only to %s", shortest, since.Local().Format(time.DateTime))
 	}
 	if g.Omits(termtable.Of(c)) {
-		defer c.Notef("-v adds the IDs, and a pipe gets the whole commands")
+		defer c.Notef("add -v to see IDs, or pipe the output to see full commands")
 	}
 	return g.Write(termtable.Of(c))
 }

@@ -37,22 +37,25 @@ func addCommand(b installenv.Build) *command.Command {
 		Name:    "add",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "add your login key, or the keys in a file",
-		Help: `A key that the machine has already gets exactly the rights of this command, wider or narrower.
+		Help: `If the machine already has the key, this command replaces the key's permissions, whether that
+widens or narrows them.
 
-With --allow or --allow-script, the key is limited. The machine runs only these commands and
-scripts for it, without variables, input, files, a directory or a workspace. It refuses all else
-as not_allowed, also --fetch, --repair, --alone and requests to end other signers' orders.
-COMMAND is split into words as by a shell. If it needs a shell, as a pipeline does, the machine
-allows sh -c COMMAND. A date without a time is the start of that day on this computer.
+--allow and --allow-script create a limited key. The machine runs only those commands and
+scripts for the key, without variables, input, files, a directory or a workspace. It refuses
+everything else as not_allowed, including --fetch, --repair, --alone and requests to stop other
+signers' orders. COMMAND is split into words using shell rules. If it needs a shell, as a
+pipeline does, the machine allows sh -c COMMAND. A date without a time means the start of that
+day on this workstation.
 
---allow-files lets the key bring files to its scripts. It can then do whatever the scripts do with
-them. The machine refuses links that lead outside the files, and hidden files or modules of Python
-and Node.js among the top names. --allow-release lets the key publish a release, but not remove it.
+--allow-files lets the key send files to its scripts, so the key can do anything that the
+scripts do with those files. The machine refuses links that point outside the files, and
+top-level hidden files or Python and Node.js modules. --allow-release lets the key publish a
+release, but not remove it.
 
-The options command= and expiry-time= in the file of --key act as --allow and --until.
+The command= and expiry-time= options in the --key file act as --allow and --until.
 
---orders-only and --until alone guard only against mistakes: such a key can run any command,
-including one that gives it all rights.
+On their own, --orders-only and --until protect only against mistakes: such a key can run any
+command, including one that grants it full access.
 
 ` + agentmaint.Help,
 		Max: -1,
@@ -135,7 +138,7 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 		return err
 	}
 	if key := compat.NotNarrowed(a.keys, have); key != "" {
-		return agentmaint.AgentTooOld(link, "to narrow a key, so "+key+" is still a full signer")
+		return agentmaint.AgentTooOld(link, "to restrict a key, so "+key+" still has full access")
 	}
 	return nil
 }
@@ -168,7 +171,7 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 			return nil, err
 		}
 		if p.Login().PublicKey() == "" {
-			return nil, fault.Usagef("--key is missing, and this computer does not know your login key")
+			return nil, fault.Usagef("--key is missing, and this workstation does not know your login key")
 		}
 		keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
 		return keys, err

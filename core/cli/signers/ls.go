@@ -55,10 +55,10 @@ func listCommand(b installenv.Build) *command.Command {
 		Name:    "ls",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "list the signers of machines",
-		Help: `fleet asks each machine over SSH. For a machine that SSH does not reach, it shows what the
-machine last reported to the plane, and how long ago that was. A report says that a key is
-limited, but not what it may run, so fleet adds what the team's list says. The names of
-people come from your team and the plane.`,
+		Help: `fleet queries each machine over SSH. If it cannot reach a machine, it shows what the machine
+last reported to the plane, and how long ago. A report says that a key is limited but not what
+it may run, so fleet adds that from the team's member list. User names come from your team and
+the plane.`,
 		Max: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
@@ -142,7 +142,7 @@ func (l signersLister) read(ctx context.Context, o *fanout.One) (signersDoc, err
 	if planeErr != nil {
 		return signersDoc{}, err
 	}
-	o.Notef("SSH failed, so this is the last report: %s", fault.Of(err).Msg)
+	o.Notef("SSH failed, so showing the machine's last report: %s", fault.Of(err).Msg)
 	return doc, nil
 }
 

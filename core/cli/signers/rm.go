@@ -27,8 +27,8 @@ func removeCommand(b installenv.Build) *command.Command {
 		Name:    "rm",
 		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
 		Summary: "remove a signer from machines",
-		Help: "Orders that the key signed are refused from now on, including those that are already waiting.\n" +
-			"An order that runs continues: fleet order cancel --running ends it.\n\n" + agentmaint.Help +
+		Help: "From now on, the machine refuses orders signed with the key, including those that are already waiting.\nRunning orders " +
+			"continue; use fleet order cancel --running to stop them.\n\n" + agentmaint.Help +
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
 		Max:   -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.Flags()...),

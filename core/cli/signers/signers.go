@@ -16,12 +16,13 @@ func Command(b installenv.Build) *command.Command {
 		Name:    "signers",
 		Summary: "manage the SSH keys that may sign orders for machines",
 		Help: `A machine runs an order only if one of its signers signed it. A signer that may run any command
-has the agent's account, and can change the signers too. Give a script, a CI job or a coding
-agent a limited key, with --allow. In a team, use fleet team add and fleet team rm instead.
+controls the agent's account, and can therefore change the signers too. For a script, a CI job
+or a coding agent, create a limited key with --allow. In a team, use fleet team add and fleet
+team rm instead.
 
-A full signer can also sign a new URL or root certificate of the plane (fleet rotate url, fleet
-rotate ca). The plane cannot change the signers, so add and rm connect over SSH, or leave a signed
-order with --or-order.`,
+A signer with full access can also sign a new URL or root certificate for the plane (fleet
+rotate url, fleet rotate ca). The plane cannot change the signers, so add and rm connect over
+SSH, or queue a signed order with --or-order.`,
 		Sub: []*command.Command{listCommand(b), addCommand(b), removeCommand(b)},
 	}
 }

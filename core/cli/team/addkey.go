@@ -29,18 +29,18 @@ func addKeyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "add-key",
 		Args:    "FILE",
-		Summary: "add the public key of your new computer",
-		Help: `Run this on a computer that you already use. fleet adds the key to the team's directory, to your
-account at the plane, and to the signers of all machines. Run the command that fleet prints on the
-new computer. It needs the file of --invite, or a checkout in a team with git. The key can also be
-one that you already use. You need not be an administrator.
+		Summary: "add the public key of your new workstation",
+		Help: `Run this on a workstation that you already use. fleet adds the key to the team's directory, your
+account at the plane, and the signers of all machines. Then, on the new workstation, run the
+command that fleet prints. It needs the --invite file, or a checkout if the team uses git. You
+can also add a key that you already use. You do not have to be an administrator.
 
-The exit code is that of fleet team sync.`,
+The exit codes are the same as for fleet team sync.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.file},
 		Flags: command.JSONFlags(true).With(
-			command.String(&opts.invite, "invite", "", "write an invitation for the new computer to the new private `FILE`"),
+			command.String(&opts.invite, "invite", "", "write an invitation for the new workstation to the new private `FILE`"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -71,7 +71,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	}
 	if !c.WantsJSON() {
 		if holder, _ := p.Team().Holder(key.Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
-			c.Notef("An added key signs no list of members. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
+			c.Notef("The added key cannot sign the member list. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
 		}
 	}
 	return syncErr
@@ -94,7 +94,7 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 	case path == "":
 		return nil
 	case !v.Mode().InDepot():
-		return fault.Usagef("--invite needs a team whose directory the depot keeps").WithSteps(remedy.Fix("omit it, and check the directory out on the new computer"))
+		return fault.Usagef("--invite requires a team whose directory is stored in the depot").WithSteps(remedy.Fix("omit it, and check out the directory on the new workstation"))
 	}
 	return checkInvitePath(path)
 }
@@ -110,9 +110,9 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, 
 		file.explain(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
-		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite %s", command.Quote(opts.file), team.NewInviteFile("laptop"))
+		c.Notef("The new workstation needs an invitation: fleet team add-key %s --invite %s", command.Quote(opts.file), team.NewInviteFile("laptop"))
 	default:
-		c.Notef("Commit the directory. On the new computer, run in a checkout of it:\n  fleet team use . %s", v.Confirmation())
+		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.Confirmation())
 	}
 	return nil
 }

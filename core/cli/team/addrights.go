@@ -57,7 +57,7 @@ func (opts *addOptions) printRights(c *factory.Call, p *localstate.Plane, change
 		return err
 	}
 	for _, key := range change.After {
-		before := "not in the list"
+		before := "not in the member list"
 		if earlier, listed := teamlist.FindKey(change.Before, key.Fingerprint); listed {
 			before = describeRights(earlier, machines)
 		}
@@ -91,7 +91,7 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 		}
 		where = cmp.Or(foldNames(names), "no machine")
 	}
-	end := "with no end"
+	end := "with no expiry"
 	if !key.End().IsZero() {
 		end = "until " + key.Limits.Until.Shown()
 	}
@@ -110,7 +110,7 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 	}
 	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(texts, "; "))
 	if slices.ContainsFunc(gains, team.Gain.DropsLimit) {
-		c.Notef("  without --keep-limits, the command drops each limit that it does not repeat")
+		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
-	return c.Agree(ctx, opts.yes, "Give "+opts.Name+" these wider rights (yes/no)? ")
+	return c.Agree(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
 }

@@ -24,10 +24,10 @@ func allowCommand() *command.Command {
 		Name:    "allow",
 		Args:    "[MACHINE…]",
 		Summary: "confirm the programs that the team's links run",
-		Help: `A link with a ProxyCommand or a transport runs that program on your computer, so fleet does not
-use the link until you have confirmed the command. If the command or an option of the transport
-changes, you confirm it again. The same holds for a link with an unusual directory, because
-fleet runs the agentd in it. Orders work without a link.`,
+		Help: `A link with a ProxyCommand or a transport runs that program on your workstation, so fleet does
+not use the link until you confirm the command. You must confirm it again if the command or a
+transport option changes. The same applies to a link with an unusual directory, because fleet
+runs the agentd in that directory. Orders work without a link.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
 		Run:   factory.Run(opts.run),
@@ -45,7 +45,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 	for _, word := range c.Args {
 		if !slices.ContainsFunc(waiting, func(m teamdir.Machine) bool { return m.Name == word || m.ID == word }) {
-			return fault.New(fault.NotFound, "not_found", "no link of %q waits for a confirmation", word).WithSteps(remedy.Look("", "team", "status"))
+			return fault.New(fault.NotFound, "not_found", "no link for %q needs confirmation", word).WithSteps(remedy.Look("", "team", "status"))
 		}
 	}
 	var commands []string
@@ -56,7 +56,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 	}
 	if len(commands) == 0 {
-		return printTeam(c, p, "No link waits for a confirmation.")
+		return printTeam(c, p, "No links need confirmation.")
 	}
 	if err := opts.confirm(ctx, c.Call); err != nil {
 		return err
@@ -73,7 +73,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for a confirmation").WithSteps(remedy.Fix("to allow these commands").WithLine(c.Again(command.TypedFlag{Name: "yes"})))
+		return fault.Usagef("cannot prompt for confirmation").WithSteps(remedy.Fix("to allow these commands").WithLine(c.Again(command.TypedFlag{Name: "yes"})))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

@@ -17,17 +17,19 @@ func backupCommand() *command.Command {
 	opts := new(backupOptions)
 	return command.WithDone(&command.Command{
 		Name:    "backup",
-		Summary: "let the depot keep the team's key for your SSH key, or decline that",
-		Help: `While you are the only administrator, the built-in depot keeps the team's key, sealed for your SSH
-key. fleet team recover then needs only your private key file and the depot's pin. That file opens
-the team's output, releases and secrets, so give it a passphrase. The server cannot read them.
+		Summary: "back up the team's key in the depot, or turn that backup off",
+		Help: `While you are the only administrator, the built-in depot keeps a copy of the team's key,
+encrypted for your SSH key. fleet team recover then needs only your private key file and the
+depot's pin. That key file can decrypt the team's output, releases and secrets, so protect it
+with a passphrase. The server cannot read them.
 
-Every command keeps this backup current, and removes it once a second administrator has logged in.
-This command stores it again, also after --off, and prints the command that recovers the team.
+Every command keeps this backup up to date, and removes it once a second administrator has
+logged in. This command stores the backup again, even after --off, and prints the command to
+recover the team.
 
-It needs an Ed25519 or RSA key of which you have the file. With any other key, add a second
-administrator.`,
-		Flags: command.Flags{command.Bool(&opts.off, "off", "remove the backup, and store no further one")},
+The backup requires an Ed25519 or RSA key whose private key file you have. With any other key,
+add a second administrator instead.`,
+		Flags: command.Flags{command.Bool(&opts.off, "off", "remove the backup, and do not create new ones")},
 		Light: true, // a fetch before --off would store a backup
 		Run:   factory.Run(opts.run),
 	})
@@ -48,7 +50,7 @@ func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 	if err := team.DeclineKeyBackup(ctx, session); err != nil {
 		return err
 	}
-	c.Notef("The depot keeps no key backup for you. Earlier backups of the server can still contain one.")
+	c.Notef("The depot no longer keeps a key backup for you. Earlier server backups may still contain one.")
 	if team.IsSoleAdmin(p.Team(), p.Login().Key()) {
 		c.Notef("%s", team.SecondAdmin().Sentence())
 	}

@@ -46,7 +46,7 @@ type fetch struct {
 
 func (f *fetch) noteFailure(party string, err error) {
 	if err != nil {
-		f.env.Call.Notef("cannot fetch the lists of %s: %s", party, err)
+		f.env.Call.Notef("cannot fetch the member lists from %s: %s", party, err)
 	}
 }
 

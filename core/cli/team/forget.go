@@ -30,20 +30,21 @@ func forgetCommand() *command.Command {
 		Name:       "forget",
 		Standalone: true,
 		Args:       "[DIR]",
-		Summary:    "stop using a team on this computer",
-		Help: `fleet removes the links, pins and addresses that came from the team, and forgets which list of
-members it has accepted. The directory and the machines do not change. To use the team again, you
-confirm it again. A computer that has joined with fleet login loses its copy of the directory, and
-needs a new invitation.
+		Summary:    "stop using a team on this workstation",
+		Help: `fleet removes the links, pins and encryption keys that came from the team, and forgets which
+member list it accepted. The team's directory and the machines are not changed. To use the team
+again, you must confirm it again. A workstation that joined with fleet login loses its copy of
+the directory, and needs a new invitation.
 
-Before you start a new team for the same machines, add --keep-machines. This computer then keeps
-their links, addresses and labels, and the depot, and fleet team init takes them over. You confirm
-SSH host keys again. After a theft, --since leaves out all that this computer got after that time.`,
+If you plan to create a new team for the same machines, add --keep-machines. This workstation
+then keeps their links, encryption keys and labels, and the depot, and fleet team init imports
+them. You must confirm SSH host keys again. After a key is stolen, use --since to drop
+everything that this workstation received after that time.`,
 		Max: 1,
 		Flags: command.Flags{
 			command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team"),
-			command.Bool(&opts.discard, "discard", "also drop the changes that the depot does not have yet"),
-			command.String(&opts.since, "since", "", "with --keep-machines, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.Bool(&opts.discard, "discard", "also discard changes that have not been uploaded to the depot"),
+			command.String(&opts.since, "since", "", "with --keep-machines, drop everything received since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 		},
 		Run: factory.Run(opts.run),
 	})
@@ -72,13 +73,13 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if v == nil && len(planes) == 0 {
-		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
+		return fault.New(fault.NotFound, "no_team", "this workstation does not use a team in %s", dir)
 	}
 	if team.Unstored(c.Factory.Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
-		return fault.New(fault.Refused, factory.CodeUnstored, "this computer has changes that the depot does not have yet").
+		return fault.New(fault.Refused, factory.CodeUnstored, "this workstation has changes that have not been uploaded to the depot").
 			WithSteps(
-				remedy.Fix("to store them", "team", "status"),
-				remedy.Remove("or drop them with --discard").Destroying("the changes that only this computer has"),
+				remedy.Fix("to upload them", "team", "status"),
+				remedy.Remove("or drop them with --discard").Destroying("the changes that exist only on this workstation"),
 			)
 	}
 	if !since.IsZero() {
@@ -136,8 +137,8 @@ func forgottenDir(c *factory.Call, typed string) (string, error) {
 		choice, err = p.Membership().Choice()
 	}
 	if errors.Is(err, localstate.ErrNoPlane) || err == nil && choice.Dir == "" {
-		return "", fault.New(fault.NotFound, "no_team", "this computer has chosen no team").WithSteps(remedy.Remove("if FLEET_TEAM has named one, run", "team", "forget", "DIR").
-			Destroying("this computer's record of the team").WithPlaceholder())
+		return "", fault.New(fault.NotFound, "no_team", "no team is selected on this workstation").WithSteps(remedy.Remove("if you selected one with FLEET_TEAM, run", "team", "forget", "DIR").
+			Destroying("this workstation's record of the team").WithPlaceholder())
 	}
 	return choice.Dir, err
 }

@@ -25,16 +25,16 @@ func initCommand() *command.Command {
 		Name:       "init",
 		Standalone: true,
 		Args:       "DIR",
-		Summary:    "start a team, with you as its administrator",
-		Help: `fleet writes your plane, your depot and the machines that this computer knows into DIR, and uses
-DIR from then on. A built-in depot brings the directory to your colleagues. With a bucket or without
-a depot, you share it through git. Add your colleagues with fleet team add.`,
+		Summary:    "create a team, with you as its administrator",
+		Help: `fleet writes your plane, your depot and the machines that this workstation knows to DIR, and
+uses DIR from then on. The built-in depot shares the directory with your colleagues. If you use
+a bucket or have no depot, share it through git. Add colleagues with fleet team add.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},
 		Flags: command.JSONFlags(false).With(
 			gitFlag(&opts.git),
-			command.Bool(&opts.noKeyBackup, "no-key-backup", "decline the backup of fleet team backup from the start"),
+			command.Bool(&opts.noKeyBackup, "no-key-backup", "do not back up the team's key (see fleet team backup)"),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: factory.Run(opts.run),
@@ -58,9 +58,9 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if p.Team().Mode().InDepot() {
-		c.Notef("Changes to the team take effect at once, without git: the depot shares them.")
+		c.Notef("Changes to the team take effect immediately: the depot shares them, so you do not need git.")
 		if teamdir.IsInCheckout(dir) {
-			c.Notef("This directory is in a git checkout, but no change waits for a commit or a review. That needs a team that starts with --git.")
+			c.Notef("This directory is in a git checkout, but changes take effect without a commit or review. To require those, create the team with --git.")
 		}
 	}
 	if err := teamautosave.OfferAllLabels(ctx, c, session, true); err != nil {
@@ -71,7 +71,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 }
 
 func gitFlag(into *bool) command.Flag {
-	return command.Bool(into, "git", "share the directory through git, although the team has a built-in depot")
+	return command.Bool(into, "git", "share the directory through git, even if the team has a built-in depot")
 }
 
 // commitFirst returns the sentence that begins the advice after a change, or "".

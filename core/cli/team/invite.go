@@ -27,14 +27,14 @@ type invitationFile struct {
 
 func checkInvitePath(path string) error {
 	if localstate.Exists(path) {
-		return fault.Usagef("--invite must name a new file, and %q exists", path).
+		return fault.Usagef("--invite must be a new file, but %q already exists", path).
 			WithSteps(
-				remedy.Fix("if an interrupted run has written it, it works; to finish that run", "team", "sync"),
-				remedy.Fix("for a new invitation, name another file"),
+				remedy.Fix("if an interrupted run wrote it, the invitation is valid; to finish that run", "team", "sync"),
+				remedy.Fix("for a new invitation, choose another file"),
 			)
 	}
 	if path == "-" || !localstate.Exists(filepath.Dir(path)) {
-		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", path)
+		return fault.Usagef("--invite must be a new file in an existing directory, not %q", path)
 	}
 	return nil
 }
@@ -84,10 +84,10 @@ func (f *invitationFile) explain(c *command.Call) {
 	case f.content.Lasting:
 		c.Notef("Send %s the file. %[1]s runs:\n  fleet login --invite-file %s", f.member, name)
 	default:
-		c.Notef("The file works once, within a week. On the new computer, %s runs:\n  fleet login --invite-file %s", f.member, name)
+		c.Notef("The file works once and expires after a week. On the new workstation, %s runs:\n  fleet login --invite-file %s", f.member, name)
 	}
 	if f.content.Lasting {
-		c.Notef("A job sets these variables instead:\n  %s", variables)
+		c.Notef("For a job, set these variables instead:\n  %s", variables)
 	}
 }
 

@@ -17,19 +17,20 @@ func mergeCommand(b installenv.Build) *command.Command {
 	opts := new(syncOptions)
 	return &command.Command{
 		Name:    "merge",
-		Summary: "join the sides of a fork of the list, as an administrator of both",
-		Help: `The lists fork if two administrators change the same one. fleet shows the list that joins the
-sides, and asks on a terminal. The narrower change wins, and a key with no command left is removed.
-If one side has removed the administrator who signed the other, the other side adds nothing.
-If your own side has done so, her lists remove nothing either. If the two have removed each other,
-a script needs --yes.
+		Summary: "merge a forked member list (administrators of both sides only)",
+		Help: `The member list forks when two administrators change the same version of it. fleet shows the
+merged list and, on a terminal, asks for confirmation. The more restrictive change wins, and a
+key with no allowed commands left is removed. If one side removed the administrator who signed
+the other side, the other side's additions are ignored. If it was your side that removed them,
+their removals are ignored too. If the two administrators removed each other, a script must pass
+--yes.
 
-fleet first fetches the lists that the directory lacks, from the built-in depot and from machines
-that SSH reaches.
+fleet first fetches any lists that are missing from the directory, from the built-in depot and
+from machines that it can reach over SSH.
 
-After a merge, fleet runs fleet team sync on all machines, and has its exit code.`,
+After a merge, fleet runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
-			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
@@ -46,24 +47,24 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 	}
 	agree := func(mutual bool) error {
 		if mutual && !opts.Yes && (!c.Interactive() || c.WantsJSON()) {
-			return fault.New(fault.Refused, "not_confirmed", "two administrators have removed each other, so the merge needs your consent").
+			return fault.New(fault.Refused, "not_confirmed", "two administrators removed each other, so you must confirm the merge").
 				WithSteps(
 					remedy.Fix(team.MutualRemovalAdvice),
-					remedy.Fix("to keep this computer's side, run", "team", "merge", "--yes"),
+					remedy.Fix("to keep this workstation's side, run", "team", "merge", "--yes"),
 				)
 		}
-		return c.Agree(ctx, opts.Yes, "Join the sides into this list (yes/no)? ")
+		return c.Agree(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
 	}
 	merged, err := team.Merge(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), agree)
 	if err != nil {
 		return err
 	}
 	if !merged {
-		return printTeam(c, p, "The lists have no fork.")
+		return printTeam(c, p, "The member list has not forked.")
 	}
 	syncErr := opts.RunOnAll(ctx, e, p)
 	if !c.WantsJSON() {
-		c.Notef("List %d joins the sides.%s", p.Team().List.Number, team.WithGit(p.Team(), " Commit the directory."))
+		c.Notef("Merged both sides into member list %d.%s", p.Team().List.Number, team.WithGit(p.Team(), " Commit the directory."))
 	}
 	return syncErr
 }

@@ -28,21 +28,23 @@ func recoverCommand() *command.Command {
 	return &command.Command{
 		Name:    "recover",
 		Args:    "[URL]",
-		Summary: "get your team back on a new computer, as its only administrator",
-		Help: `fleet gets the backup of fleet team backup from the depot at URL, and decrypts it with your private
-key file. It then fetches the team, logs you in, and adds this computer. Without URL, it uses the
-depot of fleet depot use. On the server, journalctl -u depotd shows the URL and the pin.
+		Summary: "recover your team on a new workstation, as its only administrator",
+		Help: `fleet downloads the backup made by fleet team backup from the depot at URL, and decrypts it with
+your private key file. It then fetches the team, logs you in, and adds this workstation. Without
+URL, it uses the depot set by fleet depot use. On the server, journalctl -u depotd shows the URL
+and the pin.
 
-Load a key with a passphrase into the ssh-agent first. fleet asks for the passphrase once more,
-because an ssh-agent cannot decrypt. After an interruption, run the same command again.
+If your key has a passphrase, load it into the ssh-agent first. fleet still asks for the
+passphrase, because an ssh-agent cannot decrypt. If recovery is interrupted, run the same
+command again.
 
-If the team has another administrator, ask for an invitation instead.`,
+If the team has another administrator, ask them for an invitation instead.`,
 		Max:        1,
 		Positional: []*string{&opts.url},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.pin, "pin", "", "the `PIN` of the depot"),
 			command.String(&opts.keyFile, "key", "", "your private key `FILE` (default: as for fleet login)"),
-			command.String(&opts.id, "id", "", "the team's `ID`, if the depot has several teams of yours"),
+			command.String(&opts.id, "id", "", "the team's `ID`, if you have several teams in the depot"),
 		),
 		Standalone: true,
 		Run:        factory.Run(opts.run),
@@ -75,7 +77,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	if err := recovery.Join(ctx, factory.TeamSession(c, p, "")); err != nil {
 		return err
 	}
-	return printTeam(c, p, "This computer has the team. If somebody else may have your earlier computer, do not use replace-key; see \"A laptop is lost\" in the guide to teams.")
+	return printTeam(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see \"A laptop is lost\" in the teams guide.")
 }
 
 // fetch gets the team's directory. It needs no login.

@@ -38,31 +38,31 @@ func printRemains(out *command.Text, remains team.Remains) {
 		}
 		switch {
 		case key.Plane == key.Person && key.IsMember:
-			out.Printf("%s's key %s still logs in to the plane; run: fleet team rm %s\n", key.Person, key.Fingerprint, command.Quote(key.Person, "--key", key.Fingerprint))
+			out.Printf("%s's key %s can still log in to the plane; run: fleet team rm %s\n", key.Person, key.Fingerprint, command.Quote(key.Person, "--key", key.Fingerprint))
 		case key.OnlyOwner:
-			out.Printf("%s's key %s still logs in to the plane, as its only owner; as root on the plane's host, run:\n", key.Person, key.Fingerprint)
+			out.Printf("%s's key %s can still log in to the plane, as its only owner; as root on the plane's host, run:\n", key.Person, key.Fingerprint)
 			out.Printf("  runuser -u fleet -- planed recover-owner --data /var/lib/fleet --owner %s --lock-others\n", command.Quote(key.Plane))
 		case key.Plane != "":
-			out.Printf("%s's key %s still logs in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
+			out.Printf("%s's key %s can still log in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
 		}
 	}
 	for _, key := range remains.Unexplained {
-		out.Printf("the list does not explain the signer %s of: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
+		out.Printf("the signer %s is not in the member list, but is accepted by: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
 	if len(remains.Unexplained) > 0 {
 		out.Printf("  remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep %s\n", command.Quote(remains.Unexplained[0].Fingerprint))
 	}
 	if len(remains.OtherSide) > 0 {
-		out.Printf("these machines have a later list, or are on another side of a fork, or in another team: %s\n", strings.Join(remains.OtherSide, ", "))
+		out.Printf("these machines have a later member list, are on another side of a fork, or are in another team: %s\n", strings.Join(remains.OtherSide, ", "))
 		out.Printf("  update your copy of the directory; for a fork, run: fleet team merge\n")
-		out.Printf("  if a restore has lost that list, do not merge; the administrator who has signed it runs: fleet team save --all\n")
+		out.Printf("  if that list was lost in a restore, do not merge; the administrator who signed it must run: fleet team save --all\n")
 	}
 	if len(remains.OlderAgents) > 0 {
-		out.Printf("the agents of these machines are too old to verify the team's lists: %s\n", strings.Join(remains.OlderAgents, ", "))
+		out.Printf("the agents on these machines are too old to verify member lists: %s\n", strings.Join(remains.OlderAgents, ", "))
 		out.Printf("  run fleet update for them, and then: fleet team sync\n")
 	}
 	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
-		out.Printf("An absent machine gets the list when it returns. Only if no such order waits, or for the depot, run: fleet team sync\n")
+		out.Printf("Absent machines get the member list when they return. If no such order is waiting, or to update the depot, run: fleet team sync\n")
 	}
 }
 

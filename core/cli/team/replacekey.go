@@ -32,24 +32,24 @@ func replaceKeyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "replace-key",
 		Args:    "FILE",
-		Summary: "replace an SSH key everywhere, as an administrator",
-		Help: `FILE is your new key. fleet adds it to the team, logs in with it, signs your good versions of
-releases again, and removes the old key from the plane, the depot and all machines. After an
-interruption, run the same command again. For a stolen key, use fleet team rm --distrust.
+		Summary: "replace an SSH key everywhere (administrators only)",
+		Help: `FILE is your new key. fleet adds it to the team, logs in with it, re-signs your good release
+versions, and removes the old key from the plane, the depot and all machines. If the command is
+interrupted, run it again. For a stolen key, use fleet team rm --distrust instead.
 
-With --invite, FILE is the public key of your new computer. The login there removes the old key.
-With --old and --invite, you replace a colleague's key at once, and become the author of its
-good versions.
+With --invite, FILE is the public key of your new workstation, and logging in there removes the
+old key. With --old and --invite, you replace a colleague's key immediately, and become the
+author of its good versions.
 
-fleet changes nothing while a version of the old key is rolling out. It names the old key's
-other waiting orders first, and cancels them. The exit code is that of fleet team rm.`,
+fleet changes nothing while a version signed with the old key is rolling out. It lists the old
+key's other waiting orders, then cancels them. The exit codes are the same as for fleet team rm.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.file},
 		Flags: command.Flags{
 			command.String(&opts.invite, "invite", "", "write an invitation for the new key to the new private `FILE`"),
 			command.String(&opts.old, "old", "", "replace the key with this `FINGERPRINT` (default: your login key)"),
-			command.Bool(&opts.yes, "yes", "do not ask before the change"),
+			command.Bool(&opts.yes, "yes", "do not prompt for confirmation"),
 			command.JSONErrorsFlag(),
 		},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
@@ -63,7 +63,7 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	}
 	r.build = b
 	if r.Old == r.New.Fingerprint {
-		c.Notef("%s is your key already, so nothing was changed", r.Old)
+		c.Notef("%s is already your key; nothing was changed", r.Old)
 		return nil
 	}
 	if err := r.check(ctx); err != nil {
@@ -71,12 +71,12 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	}
 	c.Notef("replacing %s's key %s with %s", r.Member, r.Old, r.New.Fingerprint)
 	if opts.invite != "" && opts.old == "" {
-		c.Notef("The new key takes your place. For a colleague's key, add --old FINGERPRINT.")
+		c.Notef("This replaces your own key. To replace a colleague's key, add --old FINGERPRINT.")
 	}
 	if settings := r.plane.Team().Settings; settings != nil && settings.AuthorizedKeys {
 		c.Notef("fleet also removes the old key from authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
 	}
-	if err := c.Agree(ctx, opts.yes, "Go on (yes/no)? "); err != nil {
+	if err := c.Agree(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
 		return err
 	}
 	return unfinished(opts.replace(ctx, r), c.Again())
@@ -93,7 +93,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, err
 	}
 	if c.Factory.Identity.HasToken() || p.Login().Key() == "" {
-		return nil, fault.Usagef("fleet team replace-key needs your login, and no token").WithSteps(remedy.Fix("", "login"))
+		return nil, fault.Usagef("fleet team replace-key requires a login, and cannot be used with a token").WithSteps(remedy.Fix("", "login"))
 	}
 	r := &keyReplacement{call: c, plane: p}
 	if r.New, err = opts.newKey(c.Call); err != nil {
@@ -108,7 +108,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	}
 	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.NewInviteFile(r.Member)).WithPlaceholder()
 	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().Key()); !own.Admin {
-		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can take a key out of the list").WithSteps(byAdmin.By("an administrator"))
+		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").WithSteps(byAdmin.By("an administrator"))
 	}
 	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
 		return nil, fault.Usagef("the old key belongs to %s, who needs an invitation", r.Member).WithSteps(byAdmin)
@@ -123,7 +123,7 @@ func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
 	}
 	key, done, err := keyring.Login(c, "FILE", opts.file, nil)
 	if err != nil {
-		return wire.Signer{}, fault.Of(err).AddSteps(remedy.Fix("name the private key; for the public key of another computer, add --invite FILE"))
+		return wire.Signer{}, fault.Of(err).AddSteps(remedy.Fix("specify the private key; for another workstation's public key, add --invite FILE"))
 	}
 	defer done()
 	if keyring.NeedsTouch(key) {
@@ -183,7 +183,7 @@ func unfinished(err error, again string) error {
 	if err == nil || onlyWaits(err) {
 		return err
 	}
-	return fault.Of(fmt.Errorf("the replacement is not complete, so keep both keys: %w", err)).AddSteps(remedy.Fix("to go on").WithLine(again))
+	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(remedy.Fix("to continue").WithLine(again))
 }
 
 // onlyWaits reports whether a step has done its work, and waits for machines that are away.

@@ -61,10 +61,10 @@ func (r *keyReplacement) check(ctx context.Context) error {
 		switch {
 		case v.Good:
 		case len(v.Waiting) > 0, slices.ContainsFunc(work.running, runsIt):
-			return fault.New(fault.NotYet, wire.CodeConflict, "%s is rolling out, and would stop with the old key", v.Version).
-				WithSteps(remedy.Look("wait until it is good, or cancel it; to see what it waits for", "release", "ls", v.Version.Name))
+			return fault.New(fault.NotYet, wire.CodeConflict, "%s is still rolling out, and removing the old key would stop it", v.Version).
+				WithSteps(remedy.Look("wait until it is good, or cancel it; to see what it is waiting for", "release", "ls", v.Version.Name))
 		default:
-			r.call.Notef("fleet: warning: %s is not good, so it ends with the old key", v.Version)
+			r.call.Notef("fleet: warning: %s is not a good version, so it becomes invalid with the old key", v.Version)
 		}
 	}
 	var lost []string
@@ -72,7 +72,7 @@ func (r *keyReplacement) check(ctx context.Context) error {
 		lost = append(lost, phrase.OrderName(o))
 	}
 	if len(lost) > 0 {
-		r.call.Notef("fleet: warning: these waiting orders end with the old key: %s", phrase.Names(lost))
+		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.Names(lost))
 	}
 	return nil
 }
@@ -121,7 +121,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	if err != nil {
 		return err
 	}
-	r.call.Notef("sending the team's new list of keys to the machines")
+	r.call.Notef("sending the new member list to the machines")
 	err = opts.RunOnAll(ctx, e, r.plane)
 	e.Close()
 	if err == nil || onlyWaits(err) {
@@ -129,7 +129,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	}
 	output.text.WriteTo(r.call.Stderr.Raw()) // it is escaped already
 	if exit, is := errors.AsType[*command.Exit](err); is {
-		return fault.New(exit.Status, fault.CodeFailure, "not all machines have taken the list")
+		return fault.New(exit.Status, fault.CodeFailure, "some machines have not accepted the member list")
 	}
 	return err
 }
@@ -211,7 +211,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	if err := r.plane.Login().EndReplacement(); err != nil {
 		return err
 	}
-	c.Notef("%sThe team knows %s by the new key. On jump hosts and other servers, replace the key yourself.", commitFirst(r.plane.Team()), r.Member)
+	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitFirst(r.plane.Team()), r.Member)
 	printRemains(c.Stderr, remains)
 	if remains.Open() {
 		return &command.Exit{Status: fault.NotYet}

@@ -66,7 +66,7 @@ func (r *restoredServer) syncMachines(ctx context.Context, b installenv.Build) {
 	asNotes := *r.call.Call
 	asNotes.Stdout = r.call.Stderr
 	asNotes.JSON = false
-	r.call.Notef("sending the team's list of keys to the machines, over SSH or by order")
+	r.call.Notef("sending the member list to the machines, over SSH or by order")
 	sync := installenv.With(b, func(ctx context.Context, e *installenv.Env, _ *factory.Call) error {
 		return r.opts.RunOnAll(ctx, e, r.plane)
 	})
@@ -119,10 +119,10 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	}
 	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
-		return fault.Of(err).WithSteps(remedy.Fix("the invitation of a restore needs a computer that has used the team")).AddSteps(remedy.FromText(wire.RestoredHint)...)
+		return fault.Of(err).WithSteps(remedy.Fix("a restore invitation must be used on a workstation that has already used the team")).AddSteps(remedy.FromText(wire.RestoredHint)...)
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
-		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
+		return fault.Usagef("the restored plane is %s, but this workstation uses %s", url, p.URL()).
 			WithSteps(
 				remedy.Fix("if the plane has moved since the backup, repeat the restore on the server with --url "+p.URL()+", and with --depot-url if the depot has moved too"),
 				remedy.Fix("otherwise choose the plane with --plane"),
@@ -212,7 +212,7 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		return err
 	}
 	if !state.Restored {
-		c.Notef("the server is open already, so fleet has repeated only removals and deletions")
+		c.Notef("the server is already open, so fleet replayed only removals and deletions")
 		return r.openDepot(ctx)
 	}
 	if err := r.checkMachinesBack(); err != nil {
@@ -231,12 +231,12 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err := client.EndRestore(ctx); err != nil {
 		return err
 	}
-	c.Notef("The server is open again. It may lack changes that only other computers have.")
+	c.Notef("The server is open again. It may be missing changes that only other workstations have.")
 	login := "fleet login"
 	if r.accepts(riskOtherRoot) {
 		login += " --ca-pin " + r.invited.Servers.CAPin
 	}
-	c.Notef("Your colleagues run: %s && fleet", login)
+	c.Notef("Ask your colleagues to run: %s && fleet", login)
 	return nil
 }
 
@@ -255,7 +255,7 @@ func (r *restoredServer) sendList(ctx context.Context) error {
 	v := r.plane.Team()
 	state, err := r.depot.TeamState(ctx, v.List.Team)
 	if err == nil && v.Mode().HasChain() && state.List != string(v.Chain.Pin) {
-		return fault.New(fault.Refused, "depot_refused", "the depot has not taken the team's list, so the server stays closed").WithSteps(remedy.Look("for details", "team", "status"))
+		return fault.New(fault.Refused, "depot_refused", "the depot did not accept the member list, so the restored server stays closed").WithSteps(remedy.Look("for details", "team", "status"))
 	}
 	return localstate.DepotFault(err)
 }
@@ -273,39 +273,39 @@ func noteRaise(c *command.Call, raised *wire.RaisedPerson) {
 	if raised == nil {
 		return
 	}
-	c.Notef("the invitation has made %s an owner of the plane, even if this command fails; the backup has the role %s", raised.Name, raised.Role)
+	c.Notef("the invitation made %s an owner of the plane, even if this command fails; their role in the backup was %s", raised.Name, raised.Role)
 	for _, key := range raised.Keys {
-		c.Notef("  that has removed the key %s", key)
+		c.Notef("  this removed the key %s", key)
 	}
 	for _, token := range raised.Tokens {
-		c.Notef("  that has ended the token %s", token)
+		c.Notef("  this revoked the token %s", token)
 	}
 }
 
 func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
-	c.Notef("The backup is from %s. The team's computers cannot repeat everything since then:", printable.Time(backupAt))
+	c.Notef("The backup is from %s. Some later changes cannot be replayed from the team's workstations:", printable.Time(backupAt))
 	for _, m := range left.Forgotten {
-		c.Notef("  %s came after the backup, and must join again; first run: fleet delete %s", m.Label(), m.ID)
+		c.Notef("  %s joined after the backup, and must join again; first run: fleet delete %s", m.Label(), m.ID)
 	}
 	for _, name := range left.Images {
-		c.Notef("  the image %s is newer, so a plane with a gate token refuses its copies; then run: fleet image build %[1]s", name)
+		c.Notef("  the image %s is newer than the backup, so a plane with a gate token refuses its copies; if so, run: fleet image build %[1]s", name)
 	}
 	for _, name := range left.NoLogin {
-		c.Notef("  %s cannot log in; to change that, run: %s", name, team.InviteCommand(name))
+		c.Notef("  %s cannot log in; to fix that, run: %s", name, team.InviteCommand(name))
 	}
 	for _, name := range left.Owners {
-		c.Notef("  %s is an owner of the plane, but no administrator; if only the invitation has caused that, run: %s", name,
+		c.Notef("  %s is an owner of the plane, but not an administrator; if that is only because of the invitation, run: %s", name,
 			command.Quote("fleet", "person", "role", name, wire.RoleOperator))
 	}
 	for _, a := range left.Unlisted {
 		if token, isToken := strings.CutPrefix(a.Name, "token:"); isToken {
-			c.Notef("  the token %s of %s works; if it was ended since, run: %s", token, a.Person, command.Quote("fleet", "token", "rm", token))
+			c.Notef("  the token %s of %s is valid; if it was revoked after the backup, run: %s", token, a.Person, command.Quote("fleet", "token", "rm", token))
 		} else {
-			c.Notef("  %s logs in with the key %s, which is not in the team; if that was ended since, run: %s", a.Person, a.Key,
+			c.Notef("  %s can log in with the key %s, which is not in the team; if it was revoked after the backup, run: %s", a.Person, a.Key,
 				command.Quote("fleet", "person", "key", "rm", a.Person, a.Key))
 		}
 	}
-	c.Notef("  newer tokens, and all invitations of fleet person add, no longer work")
-	c.Notef("  changes by fleet person (lock, role, rm, key rm), and rotations of the gate token or the root, are undone")
-	c.Notef("  newer orders and versions, and the output of all orders, are not in a backup")
+	c.Notef("  newer tokens, and all invitations from fleet person add, no longer work")
+	c.Notef("  changes made with fleet person (lock, role, rm, key rm), and rotations of the gate token or the root, were reverted")
+	c.Notef("  newer orders and versions, and all order output, are not in the backup")
 }

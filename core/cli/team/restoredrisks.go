@@ -29,12 +29,12 @@ const (
 	riskOldAccess      risk = "old-access"
 )
 
-const staysClosed = "the server stays closed, except to the people who have used its invitation"
+const staysClosed = "the server stays closed to everyone except the users who used its invitation"
 
 func parseRisks(text string) (risks []risk, err error) {
 	for _, name := range strings.Fields(strings.ReplaceAll(text, ",", " ")) {
 		if !slices.Contains([]risk{riskOtherRoot, riskNoAdmin, riskLostChange, riskAbsentMachines, riskOldAccess}, risk(name)) {
-			return nil, fault.Usagef("--accept-risk: unknown risk %q", name).WithSteps(remedy.Fix("leave out the flag, and fleet names each risk that it finds"))
+			return nil, fault.Usagef("--accept-risk: unknown risk %q", name).WithSteps(remedy.Fix("omit the flag to see which risks fleet finds"))
 		}
 		risks = append(risks, risk(name))
 	}
@@ -70,9 +70,9 @@ func (r *restoredServer) passOn() remedy.Step {
 			names = append(names, member.Name)
 		}
 	}
-	text := "give the invitation to " + strings.Join(names, " or ") + ", who runs"
+	text := "give the invitation to " + strings.Join(names, " or ") + ", who must run"
 	if len(names) == 0 {
-		text = "copy the invitation to the computer that has last changed the team, and run there"
+		text = "copy the invitation to the workstation that last changed the team, and run this there"
 	}
 	return remedy.Fix(text, "login", "--invite-file", "fleet.invite")
 }
@@ -91,17 +91,17 @@ func (r *restoredServer) checkRoot(ctx context.Context, p *localstate.Plane) err
 		r.otherPin = pin
 		return nil
 	}
-	return fault.New(fault.Refused, "other_root", "this computer does not trust the root of the restored plane").
+	return fault.New(fault.Refused, "other_root", "this workstation does not trust the restored plane's root certificate").
 		WithSteps(
-			remedy.Fix("if fleet rotate ca has run since the backup, restore a later backup"),
-			remedy.Fix("without one, you must install the machines again, and then repeat the rotation"),
-			r.accepting(riskOtherRoot, "in that case, or if this computer has only missed an earlier rotation, or if the server is open already, run"),
+			remedy.Fix("if you ran fleet rotate ca after the backup, restore a later backup"),
+			remedy.Fix("if there is none, you must reinstall the machines and then repeat the rotation"),
+			r.accepting(riskOtherRoot, "in that case, or if this workstation just missed an earlier rotation, or if the server is already open, run"),
 		)
 }
 
 // checkAdmin also notes the person's name.
 func (r *restoredServer) checkAdmin() error {
-	refusal := fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team brings a restored server up to date")
+	refusal := fault.New(fault.Refused, wire.CodeForbidden, "only a team administrator can bring a restored server up to date")
 	member, key := r.plane.Team().Holder(r.key.Fingerprint)
 	if member == nil || key.Limited {
 		return refusal.WithSteps(r.passOn())
@@ -122,7 +122,7 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if len(ahead) == 0 {
 		return nil
 	}
-	refusal := fault.New(fault.Refused, "team_list_older", "this computer has missed a change of the team that has reached %s", phrase.Names(ahead))
+	refusal := fault.New(fault.Refused, "team_list_older", "this workstation is missing a team change that has already reached %s", phrase.Names(ahead))
 	if slices.Contains(r.witnesses.Dropped, r.key.Fingerprint) {
 		return refusal.WithSteps(r.passOn())
 	}
@@ -142,16 +142,16 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if len(names) > 0 {
 		effect = "this removes " + strings.Join(names, ", ") + " again, and undoes the rest of the change"
 	}
-	return refusal.AddSteps(r.accepting(riskLostChange, "only if no computer has that change any more, "+effect))
+	return refusal.AddSteps(r.accepting(riskLostChange, "only if no workstation still has that change: "+effect))
 }
 
 // limitsOfReplacement returns what the machines' reports do not show about the lost change.
 func (r *restoredServer) limitsOfReplacement() (limits []string) {
 	if names := r.witnesses.Doubtful(r.plane.Team().People); len(names) > 0 {
-		limits = append(limits, "the machines do not show whether the change has removed "+strings.Join(names, ", ")+"; they keep their access until fleet team rm")
+		limits = append(limits, "cannot tell from the machines whether the change removed "+strings.Join(names, ", ")+"; they keep their access until you run fleet team rm")
 	}
 	if len(r.witnesses.Dropped) > 0 {
-		limits = append(limits, "a repeated removal keeps all that the key has signed, even if the lost one had --distrust")
+		limits = append(limits, "the replayed removal keeps everything that the key signed, even if the original removal used --distrust")
 	}
 	return limits
 }
@@ -164,7 +164,7 @@ func (r *restoredServer) replaceLostList(ctx context.Context) error {
 	if fault.CodeOf(err) == "not_an_admin" {
 		return fault.Of(err).WithSteps(
 			r.passOn(),
-			remedy.Fix("if no administrator has a key left, repeat the restore with --accept-lost-deletions, lock the removed people, and start a new team"),
+			remedy.Fix("if no administrator has a key left, repeat the restore with --accept-lost-deletions, lock the removed users, and create a new team"),
 		)
 	}
 	if err != nil {
@@ -173,7 +173,7 @@ func (r *restoredServer) replaceLostList(ctx context.Context) error {
 	for _, limit := range r.limitsOfReplacement() {
 		r.call.Notef("fleet: warning: %s", limit)
 	}
-	r.call.Notef("fleet: warning: if the lost change has added somebody or narrowed a right, repeat that with fleet team add")
+	r.call.Notef("fleet: warning: if the lost change added a member or restricted a key, repeat it with fleet team add")
 	return team.Exchange(ctx, r.session())
 }
 
@@ -182,7 +182,7 @@ func (r *restoredServer) checkMachinesBack() error {
 	if len(missing) == 0 || r.accepts(riskAbsentMachines) {
 		return nil
 	}
-	return fault.New(fault.NotYet, "machines_not_back", "these machines are not back yet, and may know of a removal that this computer has missed: %s", phrase.Names(missing)).
+	return fault.New(fault.NotYet, "machines_not_back", "these machines have not checked in since the restore, and may know of a removal that this workstation missed: %s", phrase.Names(missing)).
 		WithSteps(
 			remedy.Fix(staysClosed+"; try again in a few minutes"),
 			r.accepting(riskAbsentMachines, "if you are sure that nobody has changed the team since your last command, run"),
@@ -196,10 +196,10 @@ func (r *restoredServer) confirmUnlisted(ctx context.Context, left team.Leftover
 		return nil
 	}
 	if c.Interactive() && !c.WantsJSON() {
-		if agreed, err := c.Confirm(ctx, "Open the server, also for the tokens and keys above (yes/no)? "); agreed || err != nil {
+		if agreed, err := c.Confirm(ctx, "Open the server, including to the tokens and keys above (yes/no)? "); agreed || err != nil {
 			return err
 		}
 	}
 	return fault.New(fault.Refused, "not_confirmed", staysClosed).
-		WithSteps(r.accepting(riskOldAccess, "end the tokens and keys above that must not work, and then run"))
+		WithSteps(r.accepting(riskOldAccess, "revoke any of the tokens and keys above that should not work, then run"))
 }

@@ -47,39 +47,41 @@ func removeCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "rm",
 		Args:    "NAME",
-		Summary: "remove a member or a key everywhere, as an administrator",
-		Help: `fleet removes the member from the list, locks the person at the plane, and runs fleet team sync on
-all machines. With --key, it removes only that key, and the keys that were added with it. If one
-step fails, fleet does the others, and you can run the command again.
+		Summary: "remove a member or a key everywhere (administrators only)",
+		Help: `fleet removes the member from the member list, locks the user at the plane, and runs fleet team
+sync on all machines. With --key, it removes only that key and any keys that were added using
+it. If one step fails, fleet still runs the others, and you can rerun the command.
 
-Without --key, fleet also withdraws the person's unused admissions. For a job, it ends the token
-that has the job's name.
+Without --key, fleet also revokes the user's unused admissions. For a job, it revokes the token
+with the job's name.
 
-Work ends with its key. fleet cancels the waiting orders that the keys have written, and names the
-running ones. Their releases are held, and their checks stop. On a terminal, or with --keep-releases,
-you become the author of the good versions instead.
+Removing a key also invalidates its work. fleet cancels the waiting orders that the removed keys
+created, and lists the running ones. Their releases are held, and their health checks stop. On a
+terminal, or with --keep-releases, you can become the author of the good versions instead.
 
-fleet names the entries that the member had signed, and signs them with your key. With --distrust,
-it first lists each change, asks on a terminal, and drops the links and pins. For a stolen key, add
---since: fleet then drops all of the key's changes that this computer got after that time, also
-deletions and changes of the list, and keeps the earlier ones.
+fleet lists the directory entries that the member signed, and re-signs them with your key. With
+--distrust, it first lists each change, asks for confirmation on a terminal, and drops the links
+and pins. For a stolen key, add --since: fleet then drops every change by that key that this
+workstation received after that time, including deletions and changes to the member list, and
+keeps earlier changes.
 
-Meetings end, but SSH connections that are open stay open. fleet prints the command that ends them.
+Relayed connections are closed, but open SSH connections are not. fleet prints the command to
+close them.
 
-At a terminal, fleet says what has ended, and then lists what is left to do. With -v, it also prints
-the result of each machine.
+On a terminal, fleet summarizes what was revoked, then lists what is left to do. With -v, it
+also prints the result for each machine.
 
-The exit code is 0 if the plane, the depot and the key's machines have confirmed the removal. It is 8
-while one has not, or while a machine has a signer that the list does not explain. fleet and fleet
-team status name them until there are none.`,
+The exit code is 0 if the plane, the depot and the key's machines have all confirmed the
+removal. It is 8 if any of them has not, or if a machine has a signer that is not in the member
+list. fleet and fleet team status keep reporting these until none remain.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.Fingerprint, "key", "", "remove only the key with this `FINGERPRINT`"),
-			command.Bool(&opts.Distrust, "distrust", "drop the links and pins that the keys have chosen"),
-			command.String(&opts.since, "since", "", "with --distrust, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
-			command.Bool(&opts.yes, "yes", "with --distrust, do not ask before the change"),
+			command.Bool(&opts.Distrust, "distrust", "drop the links and pins that the removed keys set"),
+			command.String(&opts.since, "since", "", "with --distrust, drop everything received since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.Bool(&opts.yes, "yes", "with --distrust, do not prompt for confirmation"),
 			command.Bool(&opts.keepReleases, "keep-releases", "become the author of the good versions, without a prompt").SetAnywhere(&opts.keepSet),
 			authorizedKeysFlag(&opts.Sync),
 			keyring.Flag(&opts.Sync.OrOrder.SignKey),
@@ -94,7 +96,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	}
 	// Only the signer and the depot say when a version was written, and a stolen laptop can have the keys of both.
 	if opts.keepReleases && opts.Distrust {
-		return fault.Usagef("--keep-releases and --distrust exclude each other").WithSteps(remedy.Fix("a thief can give a version any date; afterwards, publish each release again with new secrets"))
+		return fault.Usagef("cannot use --keep-releases with --distrust").WithSteps(remedy.Fix("an attacker can backdate a version; after the removal, publish each release again with new secrets"))
 	}
 	if opts.Since, err = planeops.ParseSince(opts.since, time.Now()); err != nil {
 		return err
@@ -131,7 +133,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
 	if given := opts.Sync.countGiven(); opts.isBrief() && given > 0 {
-		c.Notef("gave the new list to %s", phrase.Count(given, "machine", "machines"))
+		c.Notef("sent the new member list to %s", phrase.Count(given, "machine", "machines"))
 	}
 	if !opts.Since.IsZero() {
 		opts.restoreLabels(ctx, c, p, entries)
@@ -155,11 +157,11 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	}
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
-		return fmt.Errorf("the removal is not complete, and needs an owner of the plane: the plane may still accept %s: %w", opts.Name, planeErr)
+		return fmt.Errorf("the removal is incomplete, and an owner of the plane must finish it: the plane may still accept %s: %w", opts.Name, planeErr)
 	case planeErr != nil:
-		return fmt.Errorf("the removal is not complete, so run this command again: the plane may still accept %s: %w", opts.Name, planeErr)
+		return fmt.Errorf("the removal is incomplete, so run this command again: the plane may still accept %s: %w", opts.Name, planeErr)
 	case keepErr != nil:
-		return fmt.Errorf("the list has removed %s, but fleet cannot keep the versions; you can run this command again: %w", opts.Name, keepErr)
+		return fmt.Errorf("%s was removed from the member list, but fleet cannot keep their versions; you can run this command again: %w", opts.Name, keepErr)
 	case syncErr == nil && (remaining.Open() || opts.inDoubt):
 		return &command.Exit{Status: fault.NotYet}
 	}
@@ -184,7 +186,7 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 	if key := r.Sync.OrOrder.SignKey; key != "" {
 		words = append(words, "--sign-key", key)
 	}
-	return fault.New(f.Exit, f.Code, "nobody is locked out yet: %w", err).WithSteps(f.Steps()...).
+	return fault.New(f.Exit, f.Code, "no access has been revoked yet: %w", err).WithSteps(f.Steps()...).
 		AddSteps(remedy.Remove("without --since", words...).Destroying("that member's access"))
 }
 
@@ -195,7 +197,7 @@ const disconnectScript = `pkill -f "^sshd.*: $(id -un)(@| *$)"; [ $? -le 1 ]`
 // noteSudo says that a removal does not end a person's own logins on servers with root's agent.
 func (r *removeOptions) noteSudo(c *command.Call, p *localstate.Plane) {
 	if slices.ContainsFunc(planeops.KnownLinks(p), localstate.Link.Sudo) {
-		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still be root there, also with fleet exec.", r.Name)
+		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still have root access there, including through fleet exec.", r.Name)
 	}
 }
 
@@ -217,14 +219,14 @@ func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined
 	case opts.isBrief():
 		opts.noteLeftBriefly(c, v, wasConfined)
 	case wasConfined:
-		c.Notef("%sWhat %s's commands have changed on the machines stays.", commitFirst(v), opts.Name)
+		c.Notef("%sChanges that %s's commands made on the machines are not undone.", commitFirst(v), opts.Name)
 	default:
-		c.Notef("%sSSH connections that are open stay open, also %s's. Where the team shares the agent's account, this ends the logins to it:", commitFirst(v), opts.Name)
+		c.Notef("%sExisting SSH connections stay open, including %s's. If the team shares the agent's account, this closes all logins to it:", commitFirst(v), opts.Name)
 		c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 		c.Notef("Shells and commands keep running. To list them: fleet sessions --all --running")
-		c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
+		c.Notef("fleet cannot remove what a member with full access may have left on a machine: other accounts, programs, other keys in authorized_keys, and secrets they know.")
 	}
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
-		opts.toDo(c).Notef("End %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
+		opts.toDo(c).Notef("Revoke %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
 	}
 }

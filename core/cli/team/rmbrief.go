@@ -90,7 +90,7 @@ func shortNames(names []string) []string {
 	if len(strings.Join(folded, ", ")) <= command.Width {
 		return folded
 	}
-	return []string{phrase.Count(len(names), "machine", "machines") + ", which fleet team status names"}
+	return []string{phrase.Count(len(names), "machine", "machines") + ", which fleet team status lists"}
 }
 
 // noteRemains is like printRemains. In brief output, all keys share one note about the machines that lack the list.
@@ -118,7 +118,7 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 	if len(lacking) > 0 {
 		lacking = slices.Compact(slices.Sorted(slices.Values(lacking)))
 		c.Notef("These machines may still accept the keys: %s", strings.Join(shortNames(lacking), ", "))
-		c.Notef("  An absent machine gets the list when it returns. To check: fleet team status")
+		c.Notef("  Absent machines get the member list when they return. To check: fleet team status")
 		c.Notef("  If such a machine has no waiting order, run: fleet team sync")
 	}
 	printRemains(c.Stderr, remains)
@@ -127,7 +127,7 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 // noteWorkBriefly is like leftWork.note.
 func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 	if len(work.waiting) > 0 {
-		c.Notef("cancelled %s with %s's work", phrase.Count(len(work.waiting), "waiting order", "waiting orders"), r.Name)
+		c.Notef("cancelled %s created by %s", phrase.Count(len(work.waiting), "waiting order", "waiting orders"), r.Name)
 	}
 	var held, stopped, unbound []string
 	for _, v := range work.versions {
@@ -140,10 +140,10 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 		}
 	}
 	if len(held) > 0 {
-		c.Notef("held the versions with %s's work: %s", r.Name, strings.Join(held, ", "))
+		c.Notef("held the versions authored by %s: %s", r.Name, strings.Join(held, ", "))
 	}
 	if len(stopped) > 0 {
-		c.Notef("  the health checks of these versions stop: %s", strings.Join(stopped, ", "))
+		c.Notef("  stopped the health checks of these versions: %s", strings.Join(stopped, ", "))
 	}
 	if len(unbound) > 0 {
 		r.toDo(c).Notef("Older agents keep running these health checks until you publish the next version: %s", strings.Join(unbound, ", "))
@@ -159,8 +159,8 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 			name = orders[0]
 		}
 		// The person learns of this at once too, because the rest of the removal can take a minute.
-		c.Notef("%s's work still runs on %s: %s", r.Name, phrase.Count(len(orders), "machine", "machines"), name)
-		r.toDo(c).Notef("End %s's running work: fleet order cancel --running %s", r.Name, command.Quote(name))
+		c.Notef("%s's work is still running on %s: %s", r.Name, phrase.Count(len(orders), "machine", "machines"), name)
+		r.toDo(c).Notef("Stop %s's running work: fleet order cancel --running %s", r.Name, command.Quote(name))
 	}
 }
 
@@ -172,7 +172,7 @@ func (r *removeOptions) noteHeldBriefly(c *command.Call, releases []string) {
 	c = r.toDo(c)
 	names := strings.Join(releases, ", ")
 	if r.Distrust {
-		c.Notef("Publish a new version of %s for all machines with fleet run. Give it new secrets, because a thief may know the old ones.", names)
+		c.Notef("Publish a new version of %s for all machines with fleet run. Use new secrets, because an attacker may know the old ones.", names)
 		return
 	}
 	c.Notef("Publish a new version of %s, or if you trust %s's work, run:", names, r.Name)
@@ -188,11 +188,11 @@ func (r *removeOptions) noteLeftBriefly(c *command.Call, v *teamdir.View, wasCon
 		c.Notef("%s", commit)
 	}
 	if wasConfined {
-		c.Notef("Check what %s's commands have changed on the machines, because fleet does not undo it.", r.Name)
+		c.Notef("Review what %s's commands changed on the machines, because fleet does not undo it.", r.Name)
 		return
 	}
-	c.Notef("End the SSH logins to shared accounts, which include %s's:", r.Name)
+	c.Notef("Close the SSH logins to shared accounts, including %s's:", r.Name)
 	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
-	c.Notef("Look for %s's shells, which still run: fleet sessions --all --running", r.Name)
+	c.Notef("Look for %s's shells, which are still running: fleet sessions --all --running", r.Name)
 	c.Notef("Change the secrets that %s knew. Look for accounts, programs and keys in authorized_keys that %[1]s may have left on the machines.", r.Name)
 }

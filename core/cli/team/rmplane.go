@@ -68,14 +68,14 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 		if _, err := client.RemovePerson(ctx, r.Name); err != nil {
 			return err
 		}
-		c.Notef("withdrew the invitation of %s at the plane", r.Name)
+		c.Notef("revoked the invitation for %s at the plane", r.Name)
 	}
 	err := endToken(ctx, c, client, r.Name)
 	if fault.CodeOf(err) != wire.CodeNotFound {
 		return err
 	}
 	if !isInvited {
-		r.toDo(c).Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", r.Name)
+		r.toDo(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
 	}
 	return nil
 }
@@ -85,12 +85,12 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 	did, err := client.LockPerson(ctx, person.Name)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Remove("as an owner of the plane, run", "person", "lock", person.Name).
-			Destroying("that person's logins"))
+			Destroying("that user's login sessions"))
 	}
 	r.locked = append(r.locked, person.Name)
 	c.Notef("locked %s at the plane", person.Name)
 	if len(did.Tokens) > 0 {
-		c.Notef("ended the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
+		c.Notef("revoked the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
 	}
 	if did.Orders > 0 {
 		c.Notef("cancelled %s of %s", phrase.Count(did.Orders, "waiting order", "waiting orders"), person.Name)
@@ -109,13 +109,13 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *loca
 		c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
 	}
 	if len(keys) > 0 && len(person.Tokens) > 0 {
-		r.toDo(c).Notef("%s keeps these tokens, which fleet token rm ends: %s", person.Name, strings.Join(person.Tokens, ", "))
+		r.toDo(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
 	if !team.MayBeLeaver(p.Team(), r.Name, person) {
 		return nil
 	}
 	r.inDoubt = true
-	r.toDo(c).Notef("the plane's person %s stays, because the keys do not show that it is %s; if it is, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
+	r.toDo(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
 		r.toDo(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
@@ -126,7 +126,7 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *loca
 func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, name string) error {
 	_, err := client.DeleteToken(ctx, name)
 	if err == nil {
-		c.Notef("ended the token %s at the plane", name)
+		c.Notef("revoked the token %s at the plane", name)
 	}
 	return err
 }
@@ -144,7 +144,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	if err != nil || len(unused) == 0 {
 		return err
 	}
-	withdrawn := r.perMachine(c, "withdrew the unused admission of %s")
+	withdrawn := r.perMachine(c, "revoked the unused admission for %s")
 	defer withdrawn.flush()
 	for _, m := range unused {
 		if _, err := client.Delete(ctx, m.ID); err != nil {
@@ -165,7 +165,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 // restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
 func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.Connect()
-	restored := r.perMachine(c.Call, "gave %s its earlier labels at the plane")
+	restored := r.perMachine(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
 	for _, was := range before {
 		entry, err := p.Entries().Get(was.ID)

@@ -68,7 +68,7 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys
 		}
 	}
 	if records.Failed() {
-		client.Call.Notef("without the records, fleet cannot cancel a colleague's retry of the removed work; only an older agent would still run it")
+		client.Call.Notef("without the batch records, fleet cannot cancel a colleague's retry of the removed member's orders; only older agents would still run it")
 	}
 	return nil
 }
@@ -114,18 +114,18 @@ func (w leftWork) note(c *command.Call, name string) {
 		cancelled = append(cancelled, phrase.OrderName(o))
 	}
 	if len(cancelled) > 0 {
-		c.Notef("cancelled the waiting orders with %s's work: %s", name, phrase.Names(cancelled))
+		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.Names(cancelled))
 	}
 	for _, o := range w.running {
-		c.Notef("an order with %s's work has begun, and goes on; to end it: fleet order cancel --running %s", name, command.Quote(phrase.OrderName(o)))
+		c.Notef("an order created by %s is already running; to stop it: fleet order cancel --running %s", name, command.Quote(phrase.OrderName(o)))
 	}
 	for _, v := range w.versions {
 		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Did)
 		if len(v.Checks) > 0 {
-			c.Notef("  its check stops on: %s", foldNames(v.Checks))
+			c.Notef("  its health check stops on: %s", foldNames(v.Checks))
 		}
 		if len(v.Unbound) > 0 {
-			c.Notef("  its check goes on until the next version, because an older agent has stored it, on: %s", foldNames(v.Unbound))
+			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.Unbound))
 		}
 	}
 }
@@ -134,7 +134,7 @@ func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Clie
 	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
-		c.Notef("these agents are too old to end work with its author; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
+		c.Notef("these agents are too old to stop a removed author's work; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
 	}
 	return err
 }
@@ -174,7 +174,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 	}
 	for _, name := range releases {
 		if r.Distrust {
-			c.Notef("publish a new version of %s for all its machines with fleet run, and give it new secrets, because a thief may know the old ones", name)
+			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
 		} else {
 			c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", name, r.Name)
 		}

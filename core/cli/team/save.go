@@ -26,14 +26,15 @@ func saveCommand() *command.Command {
 	opts := new(saveOptions)
 	return &command.Command{
 		Name:    "save",
-		Summary: "write the changes that the team's directory does not have yet",
-		Help: `Commands save their changes by themselves. Use this command if that has failed, for example because
-your key was not available. It also saves the addresses of machines that have joined with an
-admission from this computer, and seals the team's key for colleagues' new computers.`,
+		Summary: "write pending changes to the team's directory",
+		Help: `Commands save their changes automatically. Use this command if that failed, for example because
+your key was not available. It also saves the encryption keys of machines that joined with an
+admission file from this workstation, and encrypts the team's key for colleagues' new
+workstations.`,
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.all, "all", "also write what only this computer knows, and the files that the directory has lost"),
-			command.Bool(&opts.discard, "discard", "keep the changes on this computer, and do not save them"),
-			command.Bool(&opts.yes, "yes", "sign the removals by a key that has left, and do not ask"),
+			command.Bool(&opts.all, "all", "also write data that only this workstation has, and files missing from the directory"),
+			command.Bool(&opts.discard, "discard", "keep the changes on this workstation without saving them"),
+			command.Bool(&opts.yes, "yes", "sign removals made by a key that has left the team, without prompting"),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: factory.Run(opts.run),
@@ -105,7 +106,7 @@ func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	}
 	_, client, err := c.Factory.Connect()
 	if err != nil {
-		c.Notef("fleet: cannot ask for the addresses of admitted machines: %s", fault.Of(err).Msg)
+		c.Notef("fleet: cannot get the encryption keys of admitted machines: %s", fault.Of(err).Msg)
 		return
 	}
 	opener := batch.NewFinder(p, client, batchcmd.Printer(c.Call))

@@ -22,13 +22,13 @@ func statusCommand() *command.Command {
 	return &command.Command{
 		Name:    "status",
 		Summary: "show the team, and what is left to do",
-		Help: `One table says who can do what, on which machines, and until when. It also has the signers, people
-and tokens that the list does not explain. Only an owner of the plane sees all tokens.
+		Help: `A table shows who can do what, on which machines, and until when. It includes signers, users and
+tokens that are not in the member list. Only the plane's owners see all tokens.
 
-fleet then shows the files that it ignores, and the changes that are not saved. It also
-names the machines that still accept a key that the team has removed, and those that may, because
-they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
-while any of them may accept such a key, or the depot lacks a change from this computer.`,
+fleet then shows ignored files and unsaved changes. It lists the machines that still accept a
+removed key, and those that might because they have not reported since the removal. It also
+checks the plane and the built-in depot. The exit code is 8 if any of them may still accept a
+removed key, or if a change from this workstation has not reached the depot.`,
 		Flags: command.ListFlags(),
 		Run:   factory.Run(runStatus),
 	}
@@ -114,7 +114,7 @@ func (doc teamDoc) summary() string {
 
 func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 	if len(doc.Unconfirmed) > 0 {
-		c.Notef("the links of %s choose a program; to see and confirm it, run: fleet team allow", phrase.Names(doc.Unconfirmed))
+		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.Names(doc.Unconfirmed))
 	}
 }
 
@@ -137,7 +137,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	}
 	switch {
 	case planeErr != nil:
-		return fmt.Errorf("cannot tell which machines accept a removed key: %w", planeErr)
+		return fmt.Errorf("cannot determine which machines accept a removed key: %w", planeErr)
 	case doc.Open() || doc.Unstored > 0:
 		return &command.Exit{Status: fault.NotYet}
 	}
@@ -147,9 +147,9 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	v := p.Team()
 	if doc.InDepot {
-		c.Stdout.Printf("%s\nThe depot keeps the directory. The team's pin is %s\n\n", doc.summary(), doc.Pin)
+		c.Stdout.Printf("%s\nThe directory is stored in the depot. The team's pin is %s\n\n", doc.summary(), doc.Pin)
 	} else {
-		c.Stdout.Printf("%s\nA new computer joins in its checkout with: fleet team use . %s\n\n", doc.summary(), v.Confirmation())
+		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.Confirmation())
 	}
 	if err := doc.printAccess(c.Call); err != nil {
 		return err
@@ -161,15 +161,15 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	case v.Mode().HasChain():
 		printChain(c, v, p.Login().HasLimitedKey())
 	case v.Behind && localstate.Exists(v.Dir):
-		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
+		c.Stdout.Printf("Update your copy of the directory. If another administrator's member list won a merge, run fleet team forget, and join again.\n")
 	case !v.Behind && len(doc.Ignored) > 0:
-		c.Stdout.Printf("Update your copy of the directory. To write the entries that this computer has accepted, run: fleet team save --all\n")
+		c.Stdout.Printf("Update your copy of the directory. To write the entries that this workstation has accepted, run: fleet team save --all\n")
 	}
 	if !v.Mode().HasChain() {
-		c.Stdout.Printf("Machines do not verify this team's lists. An administrator changes that with: fleet team upgrade\n")
+		c.Stdout.Printf("Machines do not verify this team's member lists. An administrator can enable that with: fleet team upgrade\n")
 	}
 	if doc.Unstored > 0 {
-		c.Stdout.Printf("%s for the depot; each command tries again\n", phrase.Count(doc.Unstored, "file waits", "files wait"))
+		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n", phrase.Count(doc.Unstored, "file is waiting", "files are waiting"))
 	}
 	if doc.Unsaved > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.Count(doc.Unsaved, "change is", "changes are"))

@@ -29,7 +29,7 @@ func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]te
 		registers, err = team.ReadRegisters(ctx, client, machines)
 	}
 	if err != nil && fault.CodeOf(err) != wire.CodeForbidden && !c.WantsJSON() {
-		c.Notef("fleet: the table may lack signers, people and tokens outside the list: %s", fault.Of(err).Msg)
+		c.Notef("fleet: the table may be missing signers, users and tokens that are not in the member list: %s", fault.Of(err).Msg)
 	}
 	return team.ListAccess(p.Team(), machines, registers, time.Now()), nil
 }
@@ -52,7 +52,7 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		return err
 	}
 	if g.Omits(termtable.Of(c)) {
-		c.Stdout.Printf("(-v adds the fingerprints of the keys, and the other columns)\n")
+		c.Stdout.Printf("(-v adds key fingerprints and the remaining columns)\n")
 	}
 	for _, a := range doc.Access {
 		printGaps(c.Stdout, a)
@@ -90,11 +90,11 @@ func untilCell(a team.Access) string {
 // printGaps says where a key of the list has less or more than it should.
 func printGaps(out *command.Text, a team.Access) {
 	if len(a.Lacking) > 0 {
-		out.Printf("these machines match %s now, and lack %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),
+		out.Printf("these machines now match %s, but do not have %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),
 			command.Quote("fleet", "team", "add", a.Name, "--key", a.Key, "--keep-limits", "--on", a.Selector))
 	}
 	if len(a.OlderAgents) > 0 {
-		out.Printf("these agents are too old for %s's limits, and run nothing for the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
+		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
 	}
 	switch {
 	case a.PlaneRole == "":

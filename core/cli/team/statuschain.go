@@ -16,7 +16,7 @@ import (
 // printChain says what is left to do in the directory of a team with a chain.
 func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.Sides {
-		c.Stdout.Printf("fork: %s has signed list %d, which this computer has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
+		c.Stdout.Printf("fork: %s signed member list %d, which this workstation has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
 	}
 	switch {
 	case v.Behind:
@@ -24,17 +24,17 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 			c.Stdout.Printf("%s\n", line)
 		}
 	case len(v.MutualRemovals()) > 0:
-		c.Stdout.Printf("Two administrators have removed each other; %s.\n", team.MutualRemovalAdvice)
-		c.Stdout.Printf("An administrator of both sides then joins them with: fleet team merge\n")
+		c.Stdout.Printf("Two administrators removed each other; %s.\n", team.MutualRemovalAdvice)
+		c.Stdout.Printf("An administrator of both sides can then merge them with: fleet team merge\n")
 	case len(v.Chain.Sides) > 0 && !v.Chain.Withheld && !slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Side) bool { return !v.List.IsFormer(s.Signer) }):
-		c.Stdout.Printf("A removed key has no say, so remove its files from members/. If a machine or a colleague follows that side, run: fleet team merge\n")
+		c.Stdout.Printf("Lists signed by a removed key do not count, so delete its files from members/. If a machine or a colleague follows that side, run: fleet team merge\n")
 	case len(v.Chain.Sides) > 0:
-		c.Stdout.Printf("An administrator of both sides joins them with: fleet team merge\n")
+		c.Stdout.Printf("An administrator of both sides can merge them with: fleet team merge\n")
 	case len(v.Problems) > 0:
-		c.Stdout.Printf("Pull, and remove the files that stay invalid. To write back those that this computer has accepted, run: fleet team save --all\n")
+		c.Stdout.Printf("Pull, and remove any files that are still invalid. To restore the ones that this workstation accepted, run: fleet team save --all\n")
 	}
 	if v.Chain.Withheld {
-		c.Stdout.Printf("Until then, this computer gives out no list, and only machines that have its list run its orders.\n")
+		c.Stdout.Printf("Until then, this workstation does not distribute a member list, and only machines that have its list run its orders.\n")
 	}
 	if advice := c.Factory.Dirs.TeamKeyAdvice(v); advice != "" {
 		if !isLimited { // a limited key needs no key of the team
@@ -49,7 +49,7 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 		}
 	}
 	if len(waiting) > 0 {
-		c.Stdout.Printf("computers of %s lack the team's key; run: fleet team save\n", phrase.Names(waiting))
+		c.Stdout.Printf("workstations of %s do not have the team's key; run: fleet team save\n", phrase.Names(waiting))
 	}
 }
 
@@ -63,6 +63,6 @@ func printDisputes(c *command.Call, found team.Remains) {
 		c.Stdout.Printf("  %s: if the entry is right: %s\n", d.Name, d.AcceptEntry())
 	}
 	for _, id := range found.NotAtPlane {
-		c.Stdout.Printf("  the plane lacks a machine; if it was deleted: fleet delete %s\n", id)
+		c.Stdout.Printf("  a machine is missing at the plane; if it was deleted: fleet delete %s\n", id)
 	}
 }

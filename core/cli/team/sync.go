@@ -21,36 +21,39 @@ func syncCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "sync",
 		Args:    "[MACHINE…|SELECTOR]",
-		Summary: "make the signers of machines follow the team's list",
-		Help: `Each machine gets the keys of the members, and loses the keys that the team has removed. Other
-signers stay, unless --exact is given. A machine refuses a list that is older than one it has, and
-never removes its last full signer. Without a selector, fleet works on all machines. The
-built-in depot gets the list too.
+		Summary: "sync the machines' signers with the member list",
+		Help: `Each machine gets the members' keys and loses the keys that the team has removed. Other signers
+are kept, unless you pass --exact. A machine refuses a member list that is older than its
+current one, and never removes its last signer with full access. Without a selector, fleet syncs
+all machines. The built-in depot receives the list too.
 
-A machine also refuses the list of another team, or from another side of a fork. With --take-over,
-it accepts the list, and loses the keys that only its former team has. You must be a full signer of
-the machine, and in the depot's file of signers.
+A machine also refuses a member list from another team, or from another side of a fork. With
+--take-over, it accepts the list and drops the keys that belong only to its previous team. For
+that, your key must have full access to the machine and be in the depot's signers file.
 
-After a removal, fleet team status names the signers that the list does not explain, and the former
-keys in authorized_keys. With --keep, fleet writes a list that leaves such a key where it is.
+After a removal, fleet team status reports signers that are not in the member list, and removed
+keys that are still in authorized_keys. With --keep, fleet writes a member list that allows such
+a key to stay.
 
-fleet first shows the difference to what the machines have reported, and asks on a terminal. It
-uses SSH where that works, and leaves an order for the other machines. The exit code is 8 while
-some orders wait.
+fleet first shows how the list differs from what the machines last reported and, on a terminal,
+asks for confirmation. It uses SSH where it can, and queues an order for the other machines. The
+exit code is 8 if some orders are still waiting.
 
-With --authorized-keys, the members can also log in to the agent's account. The machine keeps their
-keys in a marked block of ~/.ssh/authorized_keys, and removes the team's former keys from the whole
-file. It does so at every later sync, until you delete the block. If you sync all machines, the team
-remembers the flag, so that new machines get the block too. --authorized-keys=false ends that.
+With --authorized-keys, members can also log in to the agent's account over SSH. The machine
+keeps their keys in a marked block in ~/.ssh/authorized_keys, and removes the team's former keys
+from the whole file. It does this on every later sync, until you delete the block. If you sync
+all machines, the team remembers the flag, so new machines get the block too.
+--authorized-keys=false turns that off.
 
-If the plane does not answer, fleet still changes the machines that SSH reaches, and then fails.`,
+If the plane does not respond, fleet still updates the machines that it can reach over SSH, and
+then fails.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
 			command.Bool(&opts.Exact, "exact", "also remove the signers that are not in the team"),
 			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
-			command.Strings(&keep, "keep", "as an administrator, stop naming the key with this `FINGERPRINT`"),
+			command.Strings(&keep, "keep", "as an administrator, stop reporting the key with this `FINGERPRINT`"),
 			authorizedKeysFlag(opts),
-			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {

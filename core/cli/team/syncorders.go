@@ -41,11 +41,11 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jo
 	plan := s.planOrders(jobs)
 	for _, round := range plan.rounds {
 		if err := submitJobs(ctx, client, wire.NewOrderID(), round); err != nil { // a step is not a sync, and makes up for no failure
-			s.call.Notef("fleet: cannot leave the earlier lists for a machine that is far behind: %s", fault.Of(err).Msg)
+			s.call.Notef("fleet: cannot queue the earlier member lists for a machine that is far behind: %s", fault.Of(err).Msg)
 		}
 	}
 	if len(plan.postponed) > 0 {
-		s.call.Notef("fleet: too many machines are far behind; when the others have the list, run fleet team sync again for: %s", phrase.Names(plan.postponed))
+		s.call.Notef("fleet: too many machines are far behind; once the others have the member list, run fleet team sync again for: %s", phrase.Names(plan.postponed))
 	}
 	return plan.jobs
 }

@@ -93,11 +93,11 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !s.begun && !machines.DryRun && ctx.Err() == nil {
 		s.withoutPlane(ctx)
-		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithSteps(remedy.Fix("when the plane is back, run the command again"))
+		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
 	s.noteUnstored()
 	if s.depotErr != nil && ctx.Err() == nil {
-		return localstate.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
+		return localstate.DepotFault(fmt.Errorf("the depot does not have the member list: %w", s.depotErr))
 	}
 	return err
 }
@@ -114,10 +114,10 @@ func (s *syncRun) noteUnstored() {
 		return
 	}
 	if s.leavesOutAddition() {
-		s.call.Notef("fleet: machines get new rights only after the depot has stored them; when it is back, run: fleet team sync")
+		s.call.Notef("fleet: machines get new permissions only after the depot has stored them; when it is back, run: fleet team sync")
 	}
 	if team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head) {
-		s.call.Notef("fleet: the machines get this list before the depot. Your colleagues can still give orders, but cannot publish or change the team until you run, with the depot back: fleet team status")
+		s.call.Notef("fleet: the machines are getting this member list before the depot. Your colleagues can still submit orders, but cannot publish or change the team until the depot is back and you run: fleet team status")
 	}
 }
 
@@ -187,7 +187,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 			return err
 		}
 		if !state.TakesSteps {
-			return errors.New("depotd is too old for a team with so many lists; update it")
+			return errors.New("depotd is too old for a team with this many member lists; update it")
 		}
 	}
 	for _, text := range s.Texts(teamlist.Digest(state.List)) {
@@ -212,7 +212,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	case err != nil:
 		return false, err
 	}
-	return false, fault.New(fault.Refused, "team_list_older", "it has another list, and this computer has no list of its own for it").WithSteps(remedy.Look("for details", "team", "status"))
+	return false, fault.New(fault.Refused, "team_list_older", "it has a different member list, and this workstation has no list to replace it with").WithSteps(remedy.Look("for details", "team", "status"))
 }
 
 // syncRun is one run of fleet team sync, and implements all interfaces of agentmaint.Change. It sends the list also to machines
@@ -265,14 +265,14 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 		difference := s.difference(m.ID)
 		byDifference[difference] = append(byDifference[difference], m.Label())
 	}
-	c.Notef("list %d, compared with the last reports:", s.List.Number)
+	c.Notef("member list %d, compared with the machines' last reports:", s.List.Number)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
 		c.Notef("  %s: %s", phrase.Names(byDifference[difference]), difference)
 	}
 	if s.opts.Yes || !c.Interactive() {
 		return nil
 	}
-	agreed, err := c.Confirm(ctx, "Give the machines this list (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Send this member list to the machines (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}
@@ -310,7 +310,7 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
 			return fanout.Outcome{}, err
 		}
-		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for a team with so many lists; it has only gained the full members and lost the former keys")
+		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for a team with this many member lists; fleet only added the members with full access and removed the former keys")
 	}
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -383,7 +383,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 		return fanout.Outcome{}, err
 	}
 	if s.opts.Exact || !whole {
-		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; it has the other changes")
+		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; the other changes were applied")
 	}
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }

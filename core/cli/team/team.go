@@ -10,13 +10,14 @@ func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "team",
 		Summary: "share machines with your team",
-		Help: `A team's directory has the plane's URL and pin, the depot, people's public keys, and each machine's
-link, pins and address for orders. It has no readable secret, and its entries are signed. Commands such as
-install, trust, rename and delete keep it current. The built-in depot brings it to your colleagues. With a
-bucket or without a depot, you commit, push and pull it.
+		Help: `A team's directory contains the plane's URL and pin, the depot, the members' public keys, and
+each machine's link, pins and encryption key. It contains no unencrypted secrets, and its
+entries are signed. Commands such as install, trust, rename and delete keep it up to date. The
+built-in depot shares it with your colleagues. If you use a bucket or have no depot, you commit,
+push and pull it yourself.
 
-An administrator signs the list of members, and fleet team sync makes the machines' signers
-follow that list.`,
+An administrator signs the member list, and fleet team sync updates the machines' signers to
+match it.`,
 		Replaceable: true,
 		Sub: []*command.Command{
 			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), replaceKeyCommand(b), removeCommand(b),

@@ -16,17 +16,17 @@ func upgradeCommand(b installenv.Build) *command.Command {
 	var git bool
 	return &command.Command{
 		Name:    "upgrade",
-		Summary: "move an older team's directory to the depot, as an administrator",
-		Help: `fleet shows the members and entries that it takes over, and asks on a terminal. It then rewrites
-the directory, and uploads it if the team has a built-in depot. A team that stays with git needs
-the upgrade for limits such as --on, and for rings.
+		Summary: "move an older team's directory to the depot (administrators only)",
+		Help: `fleet shows the members and entries that it will migrate and, on a terminal, asks for
+confirmation. It then rewrites the directory, and uploads it if the team has a built-in depot.
+Teams that keep using git also need the upgrade, for rings and for limits such as --on.
 
-Pull first, and push at once: from then on, colleagues and CI jobs need this version of fleet, and
-an older one says so. Machines need no update.
+Pull first, and push immediately afterwards. From then on, colleagues and CI jobs need this
+version of fleet; older versions report that they are too old. Machines do not need an update.
 
-fleet then runs fleet team sync on all machines, and has its exit code.`,
+fleet then runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
-			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			gitFlag(&git),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
@@ -42,7 +42,7 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 		return err
 	}
 	agree := func() error {
-		return c.Agree(ctx, opts.Yes, "Take these over, and make every colleague update fleet (yes/no)? ")
+		return c.Agree(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
 	}
 	session := factory.TeamSession(c, p, opts.OrOrder.SignKey)
 	session.PrefersGit = git
@@ -56,8 +56,8 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	switch {
 	case c.WantsJSON():
 	case p.Team().Mode().InDepot():
-		c.Notef("Commit and push the directory one last time. After one more pull, your colleagues need no git.")
-		c.Notef("Give each CI job this version of fleet, and the file from: fleet team add NAME --invite FILE")
+		c.Notef("Commit and push the directory one last time. After one more pull, your colleagues no longer need git.")
+		c.Notef("Give each CI job this version of fleet, and an invitation from: fleet team add NAME --invite FILE")
 	default:
 		c.Notef("Commit the directory. Give each CI job this version of fleet, and FLEET_TEAM_PIN=%s", p.Team().Chain.Pin)
 	}

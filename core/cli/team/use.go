@@ -31,17 +31,18 @@ func useCommand() *command.Command {
 		Standalone: true,
 		Args:       "DIR",
 		Summary:    "work with the machines of the team in DIR",
-		Help: `This is for a team that uses git. Otherwise, fleet login --invite-file does all of it.
+		Help: `Use this command if your team uses git. Otherwise, fleet login --invite-file does everything for
+you.
 
-A computer confirms a team once, by the pin of a recent list. An invitation from fleet team add has
-it. Otherwise, get it from a colleague and not from the directory, and give it with --team-pin. On
-a terminal, fleet can also show the pin and ask.
+Each workstation confirms a team once, using the pin of a recent member list. An invitation from
+fleet team add contains the pin. Otherwise, get it from a colleague, not from the directory, and
+pass it with --team-pin. On a terminal, fleet can also show the pin and ask you to confirm it.
 
-fleet logs you in if necessary, also after the team's plane has moved or has a new root. If you are
-a member, it adds this computer's public key for output to the directory; commit that. From then
-on, every command reads DIR in place.
+fleet logs you in if necessary, including after the team's plane has moved or changed its root.
+If you are a member, it adds this workstation's public key for decrypting output to the
+directory; commit that change. From then on, every command reads DIR directly.
 
-A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_PIN.`,
+Scripts do not need fleet team use: set FLEET_TEAM and FLEET_TEAM_PIN instead.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},

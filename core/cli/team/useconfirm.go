@@ -50,12 +50,12 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 }
 
 func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.Origin) error {
-	question := "Do you know this pin from another source (yes/no)? "
+	question := "Have you confirmed this pin through another source (yes/no)? "
 	if origin.Pin != "" {
-		c.Notef("The directory says that %s has signed the team's latest list, with the pin %s.", origin.Admin, origin.Pin)
+		c.Notef("According to the directory, %s signed the latest member list, whose pin is %s.", origin.Admin, origin.Pin)
 	} else {
-		c.Notef("The directory says that %s started the team, with the key %s.", origin.Admin, origin.Fingerprint)
-		question = "Do you know this fingerprint from another source (yes/no)? "
+		c.Notef("According to the directory, %s created the team with the key %s.", origin.Admin, origin.Fingerprint)
+		question = "Have you confirmed this fingerprint through another source (yes/no)? "
 	}
 	agreed, err := c.Confirm(ctx, question)
 	if err != nil || agreed {

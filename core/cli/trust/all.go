@@ -89,7 +89,7 @@ func shareRoutes(ctx context.Context, c *command.Call, p *localstate.Plane, link
 	}
 	c.Notef("your routes replace the team's routes to %s", phrase.Names(names))
 	if c.Interactive() {
-		if agreed, err := c.Confirm(ctx, "Share them (yes/no)? "); !agreed {
+		if agreed, err := c.Confirm(ctx, "Share them with the team (yes/no)? "); !agreed {
 			return err
 		}
 	}

@@ -24,11 +24,11 @@ func removeCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "rm",
 		Args:    "HOST",
-		Summary: "remove the pin of a host",
+		Summary: "remove a host's pinned key",
 		Help: `HOST is an SSH destination, or a host as fleet trust ls shows it.
 
-If your team has pinned the same key, fleet removes the team's pin too. If the team has pinned
-another key, fleet removes only yours, and the team's counts from then on.`,
+If your team pinned the same key, fleet removes the team's pin too. If the team pinned a
+different key, fleet removes only yours, and the team's pin applies from then on.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
@@ -73,7 +73,7 @@ func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) err
 		}
 	}
 	if len(own) > 0 && !slices.ContainsFunc(shared, func(pin hostkey.Pin) bool { return pin.Key == own[0].Key }) {
-		e.Call.Notef("removed your pin; the team's pin %s counts from now on", shared[0].Fingerprint)
+		e.Call.Notef("removed your pin; the team's pin %s now applies", shared[0].Fingerprint)
 		return nil
 	}
 	if planeErr == nil && p.Team() != nil {
@@ -87,6 +87,6 @@ func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) err
 	if shared, err := e.Pins.TeamPins(place); err != nil || len(shared) == 0 {
 		return err
 	}
-	return fault.New(fault.Refused, "team_pin", "a team that this command does not use has pinned the key of %s", place).
-		WithHint("repeat the command with --team DIR, or leave that team with fleet team forget")
+	return fault.New(fault.Refused, "team_pin", "the key of %s was pinned by a team that this command is not using", place).
+		WithHint("rerun the command with --team DIR, or leave that team with fleet team forget")
 }

@@ -31,26 +31,26 @@ func Command(b installenv.Build) *command.Command {
 with --fingerprint, or with --trust. The new pin replaces the old one. fleet does not
 log in to HOST.
 
-Here and in test and ssh-config, HOST can be the name of a linked machine, unless
-your SSH configuration has a host of that name. ssh://NAME never means a machine.
+In this command, and in test and ssh-config, HOST can be the name of a linked machine, unless
+your SSH configuration has a host with that name. ssh://NAME never refers to a machine.
 
-A pin belongs to a host, its port, and the jump hosts on the way to it. fleet first
-asks you to confirm the keys of jump hosts that are not pinned yet. To pin the new key
-of a jump host, name the jump host as HOST, and name the jump hosts before it with -J.
-Behind a proxyCommand, fleet trust ls shows the host as "via proxyCommand".
+A pin applies to a host, its port, and the jump hosts used to reach it. fleet first asks you to
+confirm the keys of jump hosts that are not pinned yet. To pin a jump host's new key, pass the
+jump host as HOST, and any jump hosts before it with -J. Behind a proxyCommand, fleet trust ls
+shows the host as "via proxyCommand".
 
-fleet reads the known_hosts files of OpenSSH as evidence and never writes them. With
+fleet can use OpenSSH's known_hosts files to confirm a key, but never writes to them. With
 --trust cert-authority, it pins the key in the host certificate, and does not check the
 certificate again.
 
-After a jump host has changed, fleet trust --all --trust unchanged pins each key behind it
-that was pinned for the same host before.
+After you change a jump host, fleet trust --all --trust unchanged pins the key of each host
+behind it, provided that the same key was already pinned for that host.
 
-In a team, the new pin also replaces the team's pin of this host.`,
+In a team, the new pin also replaces the team's pin for this host.`,
 		Max:        1,
 		Positional: []*string{&opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
-			command.Bool(&opts.all, "all", "instead of HOST, confirm the keys of all your links that have no pin")),
+			command.Bool(&opts.all, "all", "instead of HOST, confirm the host keys of all your unpinned links")),
 		Verbs: []*command.Command{listCommand(b), removeCommand(b)},
 		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
@@ -60,7 +60,7 @@ func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	host := strings.TrimSpace(opts.host)
 	switch {
 	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.Ssh.Args()) > 0):
-		return fault.Usagef("--all takes no HOST, no ssh flags and no --json")
+		return fault.Usagef("cannot use --all with HOST, ssh flags or --json")
 	case opts.all:
 		return opts.trustLinks(ctx, e, c)
 	case len(c.Args) == 0:

@@ -20,9 +20,9 @@ func cleanCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "clean",
 		Args:    "MACHINE NAME",
-		Summary: "run the cleanup script, and keep the workspace with its files",
-		Help: "The script does not run while a session runs in the workspace. If the script fails, so does this command. " +
-			"The workspace stays usable, and fleet workspace rm runs the script again.",
+		Summary: "run the cleanup script, but keep the workspace and its files",
+		Help: "The script does not run while a session is running in the workspace. If the script fails, so does this command. The " +
+			"workspace stays usable, and fleet workspace rm runs the script again.",
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),

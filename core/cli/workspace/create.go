@@ -50,19 +50,20 @@ func createCommand(via reach.Reach) *command.Command {
 		Name:    "create",
 		Args:    "MACHINE NAME",
 		Summary: "create a workspace and its checkouts",
-		Help: `The first repository is checked out in the workspace itself. Each other one gets a directory with its name,
-or NAME-BRANCH if the same repository is given more than once. Submodules are cloned too.
+		Help: `The first repository is checked out in the workspace directory itself. Each additional
+repository gets a subdirectory named after it, or NAME-BRANCH if the same repository is given
+more than once. Submodules are cloned too.
 
-After #, name a branch, a tag, a commit or a ref such as pull/7/head. fleet creates a branch that the repository
-does not have, and says so. For a private repository, add -A.
+After #, specify a branch, a tag, a commit or a ref such as pull/7/head. If the branch does not
+exist, fleet creates it and tells you. For a private repository, add -A.
 
-If the workspace exists with the same repositories and directories, fleet creates what is missing in it and
-replaces its scripts.
+If the workspace already exists with the same repositories and directories, fleet creates
+whatever is missing and replaces the scripts.
 
-The prepare script runs before each command, so it must be safe to repeat. The cleanup script runs when the
-workspace is removed. Both run in the workspace, with the variables FLEET_WORKSPACE, FLEET_WORKSPACE_PATH,
-FLEET_REPO and FLEET_BRANCH. A #! line chooses a script's interpreter.
-git and all tools for the scripts must be installed on the machine.`,
+The prepare script runs before each command, so it must be safe to repeat. The cleanup script
+runs when the workspace is removed. Both run in the workspace, with the variables
+FLEET_WORKSPACE, FLEET_WORKSPACE_PATH, FLEET_REPO and FLEET_BRANCH. A #! line chooses a script's
+interpreter. git and any tools that the scripts use must be installed on the machine.`,
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
@@ -205,7 +206,7 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 		f, err := textfile.Open(name)
 		if err != nil {
 			return "", fault.Of(fmt.Errorf("cannot read the %s script: %w", flag, err)).
-				WithHint("--%s takes a file of this computer, which can call a script of the repository", flag)
+				WithHint("--%s takes a file on this workstation, which can call a script in the repository", flag)
 		}
 		defer f.Close()
 		r = f

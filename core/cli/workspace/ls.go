@@ -23,12 +23,12 @@ func lsCommand(via reach.Reach) *command.Command {
 		Name:    "ls",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "list workspaces with their size and last use",
-		Help: `SIZE is the disk space of the workspace, without bound directories. USED is the time since a
-command last started there or a file last changed. A machine measures for ten seconds at most.
-A > before the size means that the machine has not seen all files.
+		Help: `SIZE is the workspace's disk usage, excluding bound directories. USED is the time since a
+command last started there or a file last changed. A machine spends at most ten seconds
+measuring; a > before the size means that it did not count all files.
 
-With several machines, --json prints one result for each machine, with its workspaces in the
-field document. --jsonl prints the workspaces of a machine, one per line, and then its result.`,
+With several machines, --json prints one result per machine, with its workspaces in the document
+field. --jsonl prints each machine's workspaces, one per line, followed by its result.`,
 		Max:   -1,
 		Flags: command.ListFlags().With(workspaceLsSpec.Flags()...),
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via) }),
@@ -111,7 +111,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 func noteAllKept(c *command.Call, done []fanout.Done) {
 	for _, d := range done {
 		for _, kept := range d.Document.(*wire.Workspaces).Kept {
-			c.Notef("\nThe removed workspace %s on %s has unsaved work, and takes %s.", kept.Name, d.Label(), sizeCell(kept.Usage))
+			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.Label(), sizeCell(kept.Usage))
 			noteKept(c, d.Label(), kept)
 		}
 	}

@@ -26,13 +26,15 @@ func rmCommand(via reach.Reach) *command.Command {
 		Name:    "rm",
 		Args:    "MACHINE NAME",
 		Summary: "run the cleanup script, and remove a workspace",
-		Help: `A workspace cannot be removed while a session runs in it. The output of ended sessions is deleted too.
-If the cleanup script fails, fleet reports that and removes the workspace anyway.
+		Help: `A workspace cannot be removed while a session is running in it. The output of finished sessions
+is deleted too. If the cleanup script fails, fleet reports the failure and removes the workspace
+anyway.
 
-On a terminal, fleet names work that exists nowhere else, and asks first: unpushed commits, stashes, and
-files that git neither has nor ignores. If such work is left after a cleanup script, or fleet cannot ask,
-the directory is moved aside for 14 days, or until the disk runs low. fleet workspace ls shows it as
-NAME@SUFFIX, and this command deletes it under that name.`,
+On a terminal, fleet lists any work that exists nowhere else and asks for confirmation. This
+covers unpushed commits, stashes, and files that git neither tracks nor ignores. If such work
+remains after a cleanup script, or if fleet cannot prompt, the directory is moved aside and kept
+for 14 days, or until disk space runs low. fleet workspace ls shows it as NAME@SUFFIX; pass that
+name to this command to delete it.`,
 		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
@@ -78,7 +80,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  "})
 	}
 	if kept := removed.Kept; kept != nil {
-		c.Notef("Workspace %s is removed, but had work that exists nowhere else:", opts.name)
+		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
 		noteKept(c.Call, agent.One.Label(), *kept)
 	}
@@ -108,7 +110,7 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 	if len(kills) == 0 {
 		return err
 	}
-	return fault.Of(err).WithHint("%s shows the sessions; to end them:\n%s", command.Quote("fleet", "sessions", agent.One.Label()), strings.Join(kills, "\n"))
+	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.One.Label()), strings.Join(kills, "\n"))
 }
 
 // mayDiscard reports whether the person accepts the loss of unsaved work. It returns an error if the workspace is to stay.
@@ -142,7 +144,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 	default:
 		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
 		noteUnsaved(c, checkouts)
-		c.Notef("To look at it: %s", command.Quote("fleet", "shell", agent.One.Label(), "--dir", workspace.Path))
+		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.One.Label(), "--dir", workspace.Path))
 	}
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")
 	if err != nil {
@@ -167,7 +169,7 @@ func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
 
 // noteKept says where the files of a removed workspace are, and how to save or delete them.
 func noteKept(c *command.Call, machine string, kept wire.KeptWorkspace) {
-	c.Notef("Its files stay until %s, or until the disk runs low, in %s", kept.Until.Shown(), kept.Path)
+	c.Notef("Its files are kept until %s, or until disk space runs low, in %s", kept.Until.Shown(), kept.Path)
 	c.Notef("To push or move them: %s", command.Quote("fleet", "shell", machine, "--dir", kept.Path))
 	c.Notef("To delete them now: %s", command.Quote("fleet", "workspace", "rm", machine, kept.Name))
 }

@@ -28,5 +28,5 @@ func Agent(machine, what string) *fault.Error {
 // Plane returns the error "the plane is too old WHAT". `what` begins with "for" or "to".
 func Plane(what string) *fault.Error {
 	return fault.New(fault.Refused, CodePlane, "the plane is too old %s", what).
-		WithHint("ask the operator of the plane to update planed on all replicas: install the new version, and run systemctl restart planed")
+		WithHint("ask the plane's operator to update planed on all replicas: install the new version, and run systemctl restart planed")
 }

@@ -16,7 +16,7 @@ type file int
 // sendTime is the time limit for one write to a socket.
 const sendTime = 10 * time.Second
 
-var errForeign = errors.New("another account serves the socket")
+var errForeign = errors.New("the socket belongs to another account")
 
 // dial connects to a socket, and verifies that the server runs under the same account. The socket starts with
 // a read timeout (see First), which patient() removes.

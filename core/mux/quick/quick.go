@@ -165,7 +165,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 		}
 	}
 	if a.at > 0 && !a.isExec() {
-		a.stderr.WriteString("fleet: fleet-host ended before the output was complete\nhint: run the command again\n")
+		a.stderr.WriteString("fleet: fleet-host exited before the output was complete\nhint: run the command again\n")
 		return failure, true, nil
 	}
 	return 0, false, a.rejoin()
@@ -323,7 +323,7 @@ func (a *attempt) exitIfStalled(done <-chan struct{}, sig syscall.Signal) {
 // abandon exits this process without waiting for the mux.
 func (a *attempt) abandon(sig syscall.Signal) {
 	if a.begun.Load() {
-		a.stderr.WriteString("fleet: interrupted; the session goes on\n")
+		a.stderr.WriteString("fleet: interrupted; the session is still running\n")
 	} else {
 		a.stderr.WriteString("fleet: interrupted; the session may have started\n")
 	}

@@ -290,7 +290,7 @@ func (w writer) TerminalWidth() int {
 }
 
 // errNotBegun means that Begin has not succeeded, so the client must run the command itself.
-var errNotBegun = errors.New("the command has not begun")
+var errNotBegun = errors.New("the command has not started")
 
 func (w writer) Write(p []byte) (int, error) {
 	c := w.call

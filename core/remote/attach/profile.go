@@ -14,5 +14,5 @@ func suggestProfile(c *command.Call, failure string) {
 	}
 	inShell := *c
 	inShell.Rest = []string{"sh", "-c", `exec "$SHELL" -lic "$0"`, command.Quote(c.Rest...)}
-	c.Notef("hint: as with ssh, a command does not read your shell's profile, which adds ~/.local/bin or nvm to PATH; to read it:\n      %s", inShell.Again())
+	c.Notef("hint: as with ssh, commands do not load your shell's profile, which may add ~/.local/bin or nvm to PATH; to load it:\n      %s", inShell.Again())
 }

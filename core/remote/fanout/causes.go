@@ -130,7 +130,7 @@ func hintLines(failures []Failure) (lines []string) {
 			switch line = oneLine(line); {
 			case slices.Contains(lines, line):
 			case i >= hintedMachines:
-				return append(lines, "and likewise for the other machines")
+				return append(lines, "and the same for the other machines")
 			default:
 				lines = append(lines, line)
 			}
@@ -149,7 +149,7 @@ func describe(failures []Failure) []byte {
 	}
 	message := failures[0].Message
 	if slices.ContainsFunc(failures, func(f Failure) bool { return f.Message != message }) {
-		message += " (likewise for the others)"
+		message += " (same for the others)"
 	}
 	text := command.Wrap(Counted(labels)+": "+oneLine(message), "  ") + "\n"
 	start := "  hint: "

@@ -35,7 +35,7 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 		causes.Add(Failure{Label: "db", Message: "exit status 1"})
 		began := time.Now()
 		next("db: exit status 1")
-		next("web-[1-2] (2): cannot reach dana@10.0.0.1:22: jump host ops@bastion:22: connection refused (likewise for the others) hint: fleet test web-1 fleet test web-2")
+		next("web-[1-2] (2): cannot reach dana@10.0.0.1:22: jump host ops@bastion:22: connection refused (same for the others) hint: fleet test web-1 fleet test web-2")
 		if waited := time.Since(began); waited != gatherFor {
 			t.Errorf("the first message came after %s", waited)
 		}
@@ -45,7 +45,7 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 			<-time.After(2 * gatherFor)
 		}
 		causes.Flush()
-		next("web-[3-5] (3): cannot reach dana@10.0.0.3:22: jump host ops@bastion:22: connection refused (likewise for the others) hint: fleet test web-3 fleet test web-4 fleet test web-5")
+		next("web-[3-5] (3): cannot reach dana@10.0.0.3:22: jump host ops@bastion:22: connection refused (same for the others) hint: fleet test web-3 fleet test web-4 fleet test web-5")
 	})
 }
 

@@ -83,7 +83,7 @@ func (n *NameCheck) Report(ctx context.Context, c *command.Call) {
 	for _, name := range slices.Sorted(maps.Keys(n.renamed)) {
 		if other := n.others[name]; other != "" {
 			found[name] = localstate.Dispute{Linked: n.linked[name], AtPlane: other}
-			c.Notef("fleet: the name %s means machine %s at the plane, but machine %s on this computer", name, other, n.linked[name])
+			c.Notef("fleet: the name %s refers to machine %s at the plane, but to machine %s on this workstation", name, other, n.linked[name])
 		}
 	}
 	if len(found) > 0 {

@@ -62,11 +62,11 @@ func (s Spec) Flags() command.Flags {
 func (s Spec) flags(o *options) command.Flags {
 	flags := command.Flags{allFlag(&o.all)}
 	if s.Linked {
-		flags = append(flags, command.Bool(&o.reachable, "reachable", "leave out the machines that have no link"))
+		flags = append(flags, command.Bool(&o.reachable, "reachable", "skip machines that have no link"))
 	}
 	if s.Destructive {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
-		flags = append(flags, command.Bool(&o.ignoreMissing, "ignore-missing", "skip machines that do not exist, so that the command can run again"))
+		flags = append(flags, command.Bool(&o.ignoreMissing, "ignore-missing", "skip machines that do not exist, so that the command is safe to rerun"))
 	}
 	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
 	if s.Paced {
@@ -76,7 +76,7 @@ func (s Spec) flags(o *options) command.Flags {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 	}
 	return append(flags,
-		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel, "work on `N` machines at once, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
+		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel, "work on `N` machines at a time, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
 		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 }
 
@@ -128,14 +128,14 @@ func (v filterValue) check(name string, allowed ...string) error {
 func (o *filterOptions) flags() command.Flags {
 	byLabels := command.Strings(&o.labels, "selector", "select by `LABELS`; more: fleet help selectors").Alias("l")
 	others := command.Flags{
-		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
-		command.Strings(&o.facts, "fact", "select by what machines say about themselves, `K=V` or K!=V"),
-		o.owner.flag("owner", "select the machines of `PERSON`"),
+		command.Strings(&o.except, "except", "exclude `MACHINE`, which can be a range or a pattern"),
+		command.Strings(&o.facts, "fact", "select by facts that machines report, `K=V` or K!=V"),
+		o.owner.flag("owner", "select the machines owned by `PERSON`"),
 		o.presence.flag("presence", "select by presence `STATE`: present, absent or never"),
 		o.lifecycle.flag("lifecycle", "select by lifecycle `STATE`: running, stopped, unknown or never"),
 		o.readiness.flag("readiness", "select by readiness `STATE`: ready, blocked or unknown"),
-		o.blocker.flag("blocker", "select by the `CODE` of a blocker"),
-		o.agentVersion.flag("agent-version", "select by the `VERSION` of the agent"),
+		o.blocker.flag("blocker", "select by blocker `CODE`"),
+		o.agentVersion.flag("agent-version", "select by agent `VERSION`"),
 		command.Bool(&o.accepting, "accepting", "select the machines that accept work").SetAnywhere(&o.acceptingSet),
 	}
 	return append(command.Flags{byLabels}, others.InTopic()...)
@@ -196,6 +196,6 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 // NoteFacts warns a person who is about to change the machines that a filter selects by their facts (R44).
 func NoteFacts(c *command.Call, f wire.MachineFilter) {
 	if f.Facts != "" {
-		c.Notef("the machines chose themselves: a machine can claim any fact, while only people set labels")
+		c.Notef("this selection is based on facts, which machines report themselves and can fake; only users can set labels")
 	}
 }

@@ -19,13 +19,13 @@ import (
 
 // GroupFlag returns --group.
 func GroupFlag(into *bool) command.Flag {
-	return command.Bool(into, "group", "print each different output once, at the end, under the names of its machines")
+	return command.Bool(into, "group", "print each distinct output once, at the end, under the names of its machines")
 }
 
 // CheckGroup returns an error if --group cannot be used.
 func CheckGroup(c *command.Call, group bool) error {
 	if group && c.WantsJSON() {
-		return fault.Usagef("--group prints text, so it does not work with --json or --jsonl")
+		return fault.Usagef("cannot use --group with --json or --jsonl")
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func (s *Selection) LineFor(c *command.Call, labels []string, more ...command.Ty
 // adviseRepeat says how to run the command again on the machines that are left to do.
 func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 	if left.Unlinked && s.Spec.Linked {
-		c.Notef("--reachable leaves out the machines without a link")
+		c.Notef("--reachable skips machines without a link")
 	}
 	var more []command.TypedFlag
 	if left.Unlinked && withoutSSHHint(c, "") == orOrder { // the same command would fail again
@@ -37,7 +37,7 @@ func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 	if line == "" || s.DryRun {
 		return
 	}
-	c.Notef("to repeat it for them: %s", line)
+	c.Notef("to retry on these machines: %s", line)
 	NoteHiddenVariables(c)
 }
 

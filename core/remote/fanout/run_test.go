@@ -166,7 +166,7 @@ func TestMaxFailedStartsNoFurtherMachine(t *testing.T) {
 	if _, errOut, _ := u.run(t, "--all --parallel 1 --max-failed 2"); !strings.HasSuffix(errOut, `
 failed: box-[0-1] (2)
 not begun: box-[2-4] (3)
-to repeat it for them: fleet do 'box-[0-4]' --parallel 1 --max-failed 2
+to retry on these machines: fleet do 'box-[0-4]' --parallel 1 --max-failed 2
 0 ok, 2 failed, 3 not begun
 `) {
 		t.Error(errOut)

@@ -147,9 +147,9 @@ func describeUnknownLabel(term wire.SelectorTerm, known []string) string {
 	case slices.Contains(known, "group."+term.Key):
 		advice = "; did you mean group." + term.Key + "?"
 	case term.Key == "name" && term.Not:
-		advice = "; to leave out a machine by its name, use --except"
+		advice = "; to exclude a machine by name, use --except"
 	case term.Key == "name":
-		advice = "; give names as arguments"
+		advice = "; pass machine names as arguments"
 	}
 	return "no machine has the label " + term.Key + advice
 }

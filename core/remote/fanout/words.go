@@ -115,7 +115,7 @@ func (w Words) OnlyPatterns() bool { return len(w.Typed)+len(w.Exact) == 0 && !w
 func checkInputIsFree(c *command.Call) error {
 	reads := func(f command.TypedFlag) bool { return f.Value == "-" || f.Name == "i" && !f.Valued }
 	if slices.ContainsFunc(c.Typed(), reads) {
-		return fault.Usagef("the list of machines and a flag cannot both read standard input")
+		return fault.Usagef("cannot read both the machine list and a flag's value from standard input")
 	}
 	return nil
 }

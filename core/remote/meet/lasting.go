@@ -70,7 +70,7 @@ func (l *lasting) Token(ctx context.Context, renew bool) (token secret.Text, err
 
 // Control implements reach.Target.
 func (l *lasting) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
-	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a meeting", verb)
+	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a relayed connection", verb)
 }
 
 // Close implements reach.Target.
@@ -94,7 +94,7 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(comeWithin): // net/http does not cancel a dial
-			return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "waiting for a new meeting")
+			return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "waiting for a new relayed connection")
 		case <-r.done:
 		}
 		if r.err != nil {

@@ -162,7 +162,7 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 	defer cancel()
 	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
-		return t.endedError(errors.New("the depot refuses you, and the plane no longer accepts your login"))
+		return t.endedError(errors.New("the depot refused your connection, and the plane no longer accepts your login"))
 	}
 	return t.reasonToGiveUp(o, err, first)
 }
@@ -208,7 +208,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	if planeErr != nil {
 		return t.errWithoutPlane(planeErr)
 	}
-	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot within a minute", t.machine.Label())
+	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label())
 }
 
 // askPlane reads the meeting's order. It connects each time, because the person may have logged in meanwhile.
@@ -221,14 +221,14 @@ func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.Order
 	defer cancel()
 	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
 	if err != nil && ctx.Err() != nil {
-		err = fault.New(fault.Unreachable, "plane_unreachable", "the plane %s does not answer", p.URL())
+		err = fault.New(fault.Unreachable, "plane_unreachable", "the plane %s is not responding", p.URL())
 	}
 	return o, err
 }
 
 func (t *target) errWithoutPlane(cause error) error {
 	f := fault.Of(cause)
-	return fault.New(f.Exit, f.Code, "%s, so fleet cannot call %s to the depot", f.Msg, t.machine.Label()).WithHint("%s", f.Hint)
+	return fault.New(f.Exit, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, t.machine.Label()).WithHint("%s", f.Hint)
 }
 
 // reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.
@@ -239,7 +239,7 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	switch {
 	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.meeter.person.Load() != nil):
 		t.plane.Meetings().Drop(t.meeting)
-		return t.endedError(ranOut{errors.New("the plane does not know its order")})
+		return t.endedError(ranOut{errors.New("the plane has no record of the connection request")})
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
@@ -256,22 +256,22 @@ func errAway(m lookup.Machine, state string) error {
 	if words == "" {
 		words = "is absent"
 	}
-	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot come to a meeting", m.Label(), words).
-		WithHint("to leave it a command: fleet run %s -- CMD", command.Quote(m.Label()))
+	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot open a relayed connection", m.Label(), words).
+		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.Label()))
 }
 
 // ranOut is an end of a meeting that nobody has decided, so another meeting can follow.
 type ranOut struct{ error }
 
-var errUnused error = ranOut{errors.New("it was not used for five minutes, or has lasted eight hours")}
+var errUnused error = ranOut{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
 
 // exitWords explains the exit codes of a meeting.
 var exitWords = map[int]string{
 	wire.ExitMeetingNoDepot:   "the machine cannot reach the depot",
-	wire.ExitMeetingPin:       "the machine reaches a server that does not match the depot's pin",
-	wire.ExitMeetingRefused:   "the depot refuses the machine",
-	wire.ExitMeetingUntrusted: "your key is no longer a full signer of the machine",
-	wire.ExitMeetingStopped:   "a person has stopped the agent or turned meetings off",
+	wire.ExitMeetingPin:       "the machine reached a server that does not match the depot's pin",
+	wire.ExitMeetingRefused:   "the depot refused the machine",
+	wire.ExitMeetingUntrusted: "your key no longer has full access to the machine",
+	wire.ExitMeetingStopped:   "a user stopped the agent or turned off relayed connections",
 }
 
 // explainEnd returns the error for a meeting whose order has ended.
@@ -280,15 +280,15 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 	case o.Succeeded():
 		return t.endedError(errUnused)
 	case o.Code == wire.OrderMeetingsOff:
-		return t.endedError(errors.New("the machine's owner has turned meetings off"))
+		return t.endedError(errors.New("the machine's owner turned off relayed connections"))
 	case o.Code == wire.OrderNotAllowed:
-		return t.endedError(errors.New("only a full signer can ask for a meeting"))
+		return t.endedError(errors.New("only a signer with full access can request a relayed connection"))
 	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
-		return t.endedError(errors.New("a person has cancelled it"))
+		return t.endedError(errors.New("a user cancelled it"))
 	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
-		return t.endedError(ranOut{errors.New("the machine has shut down or crashed")})
+		return t.endedError(ranOut{errors.New("the machine shut down or crashed")})
 	case o.State == wire.OrderExpired:
-		return t.endedError(ranOut{errors.New("the machine has not fetched its order in time")})
+		return t.endedError(ranOut{errors.New("the machine did not fetch the connection request in time")})
 	case o.Exit != nil && *o.Exit == wire.ExitMeetingNoDepot:
 		return t.endedError(ranOut{errors.New(exitWords[*o.Exit])})
 	case o.Exit != nil && exitWords[*o.Exit] != "":
@@ -298,12 +298,12 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 		f := fault.Of(err)
 		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
-	return t.endedError(errors.New("it has failed on the machine")).WithHint("%s",
+	return t.endedError(errors.New("it failed on the machine")).WithHint("%s",
 		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.meeting.Order))
 }
 
 func (t *target) endedError(why error) *fault.Error {
-	return fault.New(fault.Refused, wire.CodeMeetingEnded, "no meeting with %s: %w", t.machine.Label(), why)
+	return fault.New(fault.Refused, wire.CodeMeetingEnded, "no relayed connection to %s: %w", t.machine.Label(), why)
 }
 
 func isEnded(err error) bool { return fault.Of(err).Code == wire.CodeMeetingEnded }

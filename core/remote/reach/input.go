@@ -33,12 +33,12 @@ func (in *Input) Flags(usage string) command.Flags {
 // Check rejects conflicting flags.
 func (in Input) Check() error {
 	if in.Send && in.None {
-		return fault.Usagef("-i and -n exclude each other")
+		return fault.Usagef("cannot use -i with -n")
 	}
 	return nil
 }
 
-const unsentWarning = "fleet: warning: the command does not get your standard input; add -i to send it, or -n if you mean none"
+const unsentWarning = "fleet: warning: standard input is not sent to the command; add -i to send it, or -n to ignore it"
 
 // writerStart is how long a script's command for several machines waits for the first byte in a pipe.
 const writerStart = 50 * time.Millisecond
@@ -102,7 +102,7 @@ func refuseUnsent(c *command.Call, client Behalf) error {
 	if !hasInput {
 		return nil
 	}
-	return fault.Usagef("standard input is a pipe or a file, but the command would not get it").
+	return fault.Usagef("standard input is a pipe or a file, but it would not be sent to the command").
 		WithHint("add -i to send the input, or -n to ignore it")
 }
 

@@ -20,7 +20,7 @@ type SSHAgentFlag struct {
 
 // Flag returns -A.
 func (f *SSHAgentFlag) Flag(usage string) command.Flag {
-	return command.Bool(&f.Forward, "forward-agent", usage+" (default: ForwardAgent of the SSH configuration)").Alias("A").SetAnywhere(&f.Set)
+	return command.Bool(&f.Forward, "forward-agent", usage+" (default: ForwardAgent in the SSH configuration)").Alias("A").SetAnywhere(&f.Set)
 }
 
 // ForwardSSHAgent forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and adds

@@ -55,7 +55,7 @@ func ShowPrepare(ctx context.Context, c *command.Call, one *fanout.One, workspac
 		return ctx
 	}
 	return agentclient.FollowPrepare(ctx, one.Stderr.Lines(), func() {
-		one.Notef("fleet: waiting for workspace %s; the agent seems too old to show the output of the prepare script\nhint: fleet update %s",
+		one.Notef("fleet: waiting for workspace %s; the agent seems too old to show the prepare script's output\nhint: fleet update %s",
 			workspace, command.Quote(one.Label()))
 	})
 }

@@ -95,7 +95,7 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
 	}
 	if planErr != nil {
-		c.Notef("cannot tell the versions: %s", fault.Of(planErr).Msg)
+		c.Notef("cannot determine the versions: %s", fault.Of(planErr).Msg)
 	}
 	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
 		words, changes := planned.Preview(one.Machine)

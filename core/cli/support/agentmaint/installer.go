@@ -55,7 +55,7 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, chang
 	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
 		// The connection worked at first, so the change may have happened. A second rollback would undo it.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
-			WithHint("the machine gets no order, because SSH has reached it; fleet show %s prints its state", command.Quote(one.Label()))
+			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.Label()))
 	}
 	if err != nil {
 		return fanout.Outcome{Document: doc}, err

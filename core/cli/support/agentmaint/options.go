@@ -13,10 +13,10 @@ import (
 )
 
 // Help is the paragraph about --or-order in the help of a command.
-const Help = `With --or-order, fleet first uses SSH where it works. It then leaves one batch of orders for the
-other machines, and follows it as fleet run does. Each of the two parts has its own canaries. If
-the first part fails, fleet submits nothing. At a terminal, a machine without a link gets its order
-also without that flag, unless you give --or-order=false.`
+const Help = `With --or-order, fleet first uses SSH wherever it can. It then queues one batch of orders for
+the remaining machines, and follows it like fleet run. Each of the two stages has its own
+canaries. If the SSH stage fails, fleet submits no orders. On a terminal, a machine without a
+link gets an order even without the flag, unless you pass --or-order=false.`
 
 // Options holds --canary, --or-order and the flags that depend on it.
 type Options struct {
@@ -39,8 +39,8 @@ type Options struct {
 // Flags returns --canary, --or-order and the flags that depend on it.
 func (o *Options) Flags() command.Flags {
 	o.declared = true
-	pacing := command.Flags{command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded")}
-	orders := command.Flags{command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach").SetAnywhere(&o.onSet)}
+	pacing := command.Flags{command.NumberOrPercent(&o.canary, "canary", 0, "wait for `N` machines, or N%, to succeed before starting the rest")}
+	orders := command.Flags{command.Bool(&o.On, "or-order", "queue an order for machines that SSH cannot reach").SetAnywhere(&o.onSet)}
 	return slices.Concat(pacing.For(fanout.ManyMachines), orders.With(o.dependentFlags()...).For("orders"))
 }
 

@@ -53,6 +53,6 @@ func RequireNewAgent(agent wire.MachineAgent) error {
 	if IsNewAgent(agent) {
 		return nil
 	}
-	return fault.New(fault.Refused, tooold.CodeAgent, "SSH does not reach the machine, and its agent is too old to do this as an order").
-		WithHint("create a bundle with fleet artifact bundle, then run it on the machine; an order can download and run it, as the guide on upgrading shows")
+	return fault.New(fault.Refused, tooold.CodeAgent, "the machine is not reachable over SSH, and its agent is too old to do this through an order").
+		WithHint("create a bundle with fleet artifact bundle, then run it on the machine; the upgrade guide shows how to download and run it with an order")
 }

@@ -120,7 +120,7 @@ func (r *orOrder) orderFor(id string) (Order, error) {
 	m := r.rows[id]
 	order, err := r.change.AsOrder(m.Agent)
 	if err != nil && m.Presence == wire.Never {
-		return order, fault.New(fault.Refused, "never_checked", "the machine has never checked in, so fleet does not know its agent").
+		return order, fault.New(fault.Refused, "never_checked", "the machine has never checked in, so its agent version is unknown").
 			WithHint("fleet wait %s --for present", command.Quote(m.Name))
 	}
 	if order.Replaces != "" && r.awaitsAlone[id] {

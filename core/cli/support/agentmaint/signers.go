@@ -30,7 +30,7 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 	}
 	reports, err := client.Signers(ctx, ids)
 	if code := fault.CodeOf(err); code == wire.CodeBadRequest || code == wire.CodeNotFound {
-		return nil, tooold.Plane("to tell the signers of a machine").
+		return nil, tooold.Plane("to report a machine's signers").
 			WithHint("update planed, or link the machine with fleet host link")
 	}
 	return reports, err

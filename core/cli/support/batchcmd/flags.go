@@ -8,7 +8,7 @@ import (
 // WindowFlags returns --window, --not-before and --expires.
 func WindowFlags(w *orderspec.Window) command.Flags {
 	return command.Flags{
-		command.String(&w.Daily, "window", "", "start only in these `HOURS` of the machine's day, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").SetAnywhere(&w.DailySet),
+		command.String(&w.Daily, "window", "", "start only during these `HOURS` in the machine's local time, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").SetAnywhere(&w.DailySet),
 		command.String(&w.NotBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&w.NotBeforeSet),
 		ExpiresFlag(w),
 	}
@@ -16,10 +16,10 @@ func WindowFlags(w *orderspec.Window) command.Flags {
 
 // ExpiresFlag returns --expires.
 func ExpiresFlag(w *orderspec.Window) command.Flag {
-	return command.String(&w.Expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d; for a release, and at most, 30d)").SetAnywhere(&w.ExpiresSet)
+	return command.String(&w.Expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, or 30d for a release; maximum: 30d)").SetAnywhere(&w.ExpiresSet)
 }
 
 // WithEachFlag returns --with-each.
 func WithEachFlag(into *bool) command.Flag {
-	return command.Bool(into, "with-each", "give entries of --each also to machines that have not proved who they are")
+	return command.Bool(into, "with-each", "also send per-machine files (--each) to machines whose identity is unconfirmed")
 }

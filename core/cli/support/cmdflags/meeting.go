@@ -11,8 +11,8 @@ type MeetingOptions struct {
 // Flags returns the flags that MeetingOptionsOf reads.
 func (o *MeetingOptions) Flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.ViaDepot, "via-depot", "meet the machine at the depot instead of using its link").Env("FLEET_VIA_DEPOT"),
-		command.String(&o.SignKey, "sign-key", "", "ask for a meeting with the SSH key in `FILE` instead of your login key"),
+		command.Bool(&o.ViaDepot, "via-depot", "connect through the depot instead of using the machine's link").Env("FLEET_VIA_DEPOT"),
+		command.String(&o.SignKey, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),
 	}
 }
 

@@ -45,7 +45,7 @@ func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
 	}
 	usage, err := f.DepotUsageAt(ctx, *place)
 	if err != nil {
-		cmdflags.Verbosef(f.call.Call, "cannot tell how full the depot is: %v", err)
+		cmdflags.Verbosef(f.call.Call, "cannot get the depot's usage: %v", err)
 		return nil
 	}
 	return &usage
@@ -79,7 +79,7 @@ func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) 
 	defer key.Close()
 	signature, err := key.Sign(message, wire.NamespacePass)
 	if cause := fault.Of(err); cause != nil && cause.Exit == fault.Usage && f.Identity.HasToken() {
-		return nil, fault.New(fault.Refused, cause.Code, "the depot serves only the team's keys, and a token is not enough: %w", err).
+		return nil, fault.New(fault.Refused, cause.Code, "the depot accepts only the team's keys, not tokens: %w", err).
 			WithSteps(remedy.Fix("to give the job a key", "team", "add", "NAME", "--key", "FILE", "--view", "--invite", "FILE").AsAdmin().WithPlaceholder())
 	}
 	return signature, err

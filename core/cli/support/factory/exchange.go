@@ -96,7 +96,7 @@ func (f *Factory) Fetch(p *localstate.Plane) {
 	}
 	f.exchanges.warned = true
 	cause := fault.Of(err)
-	f.call.Notef("fleet: going on with this computer's copy of the team's directory: %s", cause.Msg)
+	f.call.Notef("fleet: continuing with this workstation's copy of the team's directory: %s", cause.Msg)
 	if steps := cause.Steps(); len(steps) > 0 {
 		f.call.Notef("hint: %s", steps[0].Sentence())
 	}
@@ -152,10 +152,10 @@ func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 	case fault.CodeOf(err) == team.CodeForked:
 		return err
 	case err == nil:
-		err = errors.New("the depot takes no change from this key")
+		err = errors.New("the depot does not accept changes from this key")
 	}
-	return fault.New(fault.NotYet, CodeUnstored, "this computer keeps the change, but your team does not have it yet: %s", fault.Of(err).Msg).
-		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command stores it, such as", "team", "status"))
+	return fault.New(fault.NotYet, CodeUnstored, "the change is saved on this workstation, but not yet shared with your team: %s", fault.Of(err).Msg).
+		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command will upload it, for example", "team", "status"))
 }
 
 // StoreAgain is Store for a depot that has answered since the last attempt.
@@ -169,9 +169,9 @@ func (f *Factory) StoreAgain(ctx context.Context, p *localstate.Plane) error {
 // AnnounceMove tells the depot that a team has left, because the colleagues still ask there.
 func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
 	if err := team.ExchangeAt(ctx, f.ownSession(p), from); err != nil {
-		f.call.Notef("fleet: the former depot cannot tell your colleagues, so each of them must run this command too: %s", fault.Of(err).Msg)
+		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command: %s", fault.Of(err).Msg)
 	}
-	f.call.Notef("fleet: each job needs a new file, from: fleet team add NAME --invite FILE")
+	f.call.Notef("fleet: each job needs a new invitation; to create one: fleet team add NAME --invite FILE")
 	if !p.Team().Mode().InDepot() {
 		f.call.Notef("fleet: without a built-in depot, share %s through git", p.Team().Dir)
 	}
@@ -196,7 +196,7 @@ func (f *Factory) FetchAfterFailure(failure error) {
 	}
 	f.FetchTeam()
 	if after, err := f.optionalPlane(); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
-		f.call.Notef("fleet: colleagues have changed the team's machines, so the command may work if you run it again")
+		f.call.Notef("fleet: colleagues changed the team's machines, so the command may work if you run it again")
 	}
 }
 

@@ -47,7 +47,7 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 		return typed, err
 	}
 	if ambiguous != nil {
-		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host with this name", word)
+		return typed, fault.Of(ambiguous).WithHint("use a machine ID, or ssh://%s for the host with this name", word)
 	}
 	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.Sudo()}
 	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
@@ -83,7 +83,7 @@ func ExplainHost(c *Call, word string, err error) error {
 	}
 	for _, name := range command.Nearest(word, names) {
 		l := links[slices.Index(names, name)]
-		return fault.Of(err).WithHint("did you mean the machine %s at %s? Then use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
+		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 		})}}}
 		var out strings.Builder
 		exit := app.Main([]string{"fleet", "install"}, command.IO{Stdout: &out, Stderr: &out, Getenv: getenv})
-		if exit != fault.Unreachable || strings.Contains(out.String(), "the machine web1 at dana@h1? Then use its ID: m_1") != c.hint {
+		if exit != fault.Unreachable || strings.Contains(out.String(), "the machine web1 at dana@h1? If so, use its ID: m_1") != c.hint {
 			t.Errorf("%+v: exit %d: %s", c, exit, &out)
 		}
 	}

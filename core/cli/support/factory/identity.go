@@ -94,7 +94,7 @@ func (f *Factory) Origins(p *localstate.Plane) (identity, key string) {
 	case who.variableHasLoggedIn(p):
 		return "the login of the key in " + KeyVariable, who.variableKey.Origin()
 	}
-	return "the last fleet login on this computer", keyring.NewSource("--key of that login", p.Login().KeyFile()).Origin()
+	return "the last fleet login on this workstation", keyring.NewSource("--key of that login", p.Login().KeyFile()).Origin()
 }
 
 // tokenSetting returns the flag, the variable or the file that names the token.

@@ -105,7 +105,7 @@ func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // perhaps the same, but older invitations do not name their key
 		return nil
 	}
-	return fault.Usagef("%s has the invitation of a job, but the key %s belongs to %s", InviteVariable, fingerprint, holder.Name).
+	return fault.Usagef("%s contains a job's invitation, but the key %s belongs to %s", InviteVariable, fingerprint, holder.Name).
 		WithSteps(remedy.Fix("set " + KeyVariable + " to the job's key"))
 }
 
@@ -115,7 +115,7 @@ func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 		return
 	}
 	if holder, key := p.Team().Holder(f.Identity.variableKey.Fingerprint()); key != nil && key.Limited {
-		f.call.Notef("fleet: warning: acting as %s, although %s has the key of %s; a job also needs %s", p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
+		f.call.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s", p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
 	}
 }
 
@@ -178,7 +178,7 @@ func (f *Factory) RenewLogin() error {
 	}
 	defer done()
 	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().Key() {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key of your last login").WithSteps(remedy.Fix("", "login", p.URL()))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key you last logged in with").WithSteps(remedy.Fix("", "login", p.URL()))
 	}
 	return logIn(f.call.Call, p, client, key)
 }
@@ -199,10 +199,10 @@ func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) err
 	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused, f.Code == wire.CodeServerRestored:
 		return f
 	case !listed:
-		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator gives it access with fleet team add"))
+		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))
 	case key.Expired(time.Now()):
-		return f.WithSteps(remedy.Fix("the key's time ran out at " + key.Limits.Until.Shown() + "; to extend it, an administrator runs").WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
+		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Shown() + "; to extend it, an administrator can run").WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
-		return f.WithSteps(remedy.Fix("the team may have ended your access; if not, an administrator can run", "team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))
+		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run", "team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))
 	}
 }

@@ -75,8 +75,8 @@ func (f *Factory) namedTeam() (string, error) {
 	case f.globals.Team != "":
 		return cmdflags.TeamDir(f.call.Call, f.globals.Team)
 	case job != nil:
-		return "", fault.Usagef("the team of %s keeps its directory in git", InviteVariable).
-			WithSteps(remedy.Fix("check the directory out, and set FLEET_TEAM to it"))
+		return "", fault.Usagef("the team in %s keeps its directory in git", InviteVariable).
+			WithSteps(remedy.Fix("check out the directory, and set FLEET_TEAM to its path"))
 	}
 	return "", nil
 }
@@ -116,7 +116,7 @@ func (f *Factory) noteMove(p *localstate.Plane) {
 		urls, _ := p.URLs() // without them, the note may be needless
 		hasLeftURL := !sameURL && slices.Contains(urls.Known, v.Settings.Plane)
 		if !hasLeftURL && !p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangePlane}) {
-			f.call.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
+			f.call.Notef("fleet: the team's directory specifies a different URL or root for the plane; to switch to it, run: fleet team use %s", command.Quote(v.Dir))
 		}
 	})
 }

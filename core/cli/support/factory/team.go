@@ -46,7 +46,7 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		NoteTeamProblems(f.call.Call, v)
 	}
 	if v == nil {
-		return nil, fmt.Errorf("this computer has not read the team's directory %s", dir)
+		return nil, fmt.Errorf("this workstation has not read the team's directory %s", dir)
 	}
 	f.views.byDir[dir] = v
 	return v, nil

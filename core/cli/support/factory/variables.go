@@ -41,7 +41,7 @@ func HideSecrets(getenv func(string) string) func(string) string {
 // contentOf returns the file that a variable contains.
 func contentOf(variable, value string) ([]byte, error) {
 	if value == command.Withheld {
-		return nil, fault.Usagef("%s held a secret, and fleet never passes secrets to subcommands or other programs in the environment", variable).
+		return nil, fault.Usagef("%s contained a secret, and fleet never passes secrets to subcommands or other programs in the environment", variable).
 			WithHint(`pass the path of a file instead: f=$(mktemp); printf '%%s\n' "$%[1]s" >"$f"; export %[1]s="$f"`, variable)
 	}
 	text, err := base64.StdEncoding.DecodeString(strings.TrimSpace(value))
@@ -73,7 +73,7 @@ func describeInvitation(value string) string {
 
 func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	var text []byte
-	const asPerson = "a person unsets the variable, and runs"
+	const asPerson = "to log in as a user, unset the variable and run"
 	logIn := remedy.Fix(asPerson, "login", "--invite-file", "FILE").WithPlaceholder()
 	if command.IsContent(value) {
 		text, err = contentOf(InviteVariable, value)
@@ -89,9 +89,9 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	case err != nil:
 		return nil, fault.Usagef("cannot read %s: %w", describeInvitation(value), err)
 	case invited.Secret.Empty():
-		return nil, fault.Usagef("%s is empty; a pipe serves only one command", describeInvitation(value))
+		return nil, fault.Usagef("%s is empty; a pipe can be read by only one command", describeInvitation(value))
 	case !invited.Lasting:
-		return nil, fault.Usagef("%s is not the invitation of a limited key", describeInvitation(value)).WithSteps(logIn)
+		return nil, fault.Usagef("%s is not an invitation for a limited key", describeInvitation(value)).WithSteps(logIn)
 	}
 	return &invited, nil
 }

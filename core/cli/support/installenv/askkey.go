@@ -34,7 +34,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		for _, e := range m.Evidence {
 			c.Stderr.Plain().Printf("  %s\n", e)
 		}
-		c.Stderr.Plain().Printf("Compare it with the key on the host. Is it right (yes/no/fingerprint)? ")
+		c.Stderr.Plain().Printf("Compare it with the key on the host. Does it match (yes/no/fingerprint)? ")
 		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
 			words := strings.Fields(lines.Text()) // the person may paste a whole line of ssh-keygen -l output
 			pasted := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "SHA256:") })
@@ -54,7 +54,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 
 func warnOfChangedKey(c *command.Call, m hostkey.SeenKey) {
 	out := c.Stderr.Plain()
-	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, somebody may be intercepting your connection.\n", m.Place)
+	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, someone may be intercepting your connection.\n", m.Place)
 	for _, pin := range m.Replaces {
 		out.Printf("  old: %s %s\n", pin.Type, pin.Fingerprint)
 	}

@@ -68,7 +68,7 @@ func ScopeFlag(into *string) command.Flag {
 
 // SudoFlag returns --sudo, which Ansible calls --become.
 func SudoFlag(into *bool) command.Flag {
-	return command.Bool(into, "sudo", "log in as yourself, and use root's agent through sudo").Alias("become")
+	return command.Bool(into, "sudo", "log in as yourself, and use the root agent through sudo").Alias("become")
 }
 
 // CheckScope rejects an invalid value of --scope.

@@ -58,5 +58,5 @@ func UnknownPerson(ctx context.Context, p *planeclient.Client, name string, err 
 	if slices.ContainsFunc(all.Invitations, func(i wire.Invitation) bool { return i.Name == name }) {
 		return fault.New(f.Exit, f.Code, "%s is invited but has not logged in yet", name)
 	}
-	return f.WithHint("fleet person ls lists the persons")
+	return f.WithHint("fleet person ls lists the users")
 }

@@ -33,11 +33,11 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 func WhenAnswered(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "the agent is " + phrase.Clean(phrase.LifecycleWords(m.Lifecycle)) + " and will answer when it runs again"
+		return "the agent is " + phrase.Clean(phrase.LifecycleWords(m.Lifecycle)) + " and will respond when it is running again"
 	case m.Presence != wire.Present:
-		return "the machine has not checked in recently and will answer when it reaches the plane"
+		return "the machine has not checked in recently and will respond when it reaches the plane"
 	}
-	return "the machine will answer after its next check"
+	return "the machine will respond after its next check-in"
 }
 
 // AwaitAnswer waits until the machine answers a pending request or the limit expires. A limit of 0 means no
@@ -48,7 +48,7 @@ func AwaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, limit time.
 	}
 	m, err := Until(ctx, m, answered, "done", limit, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
-		return fault.New(f.Exit, f.Code, "%[2]s has not answered within %[1]v: %[3]s", limit, o.Label(), WhenAnswered(m))
+		return fault.New(f.Exit, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.Label(), WhenAnswered(m))
 	}
 	return err
 }

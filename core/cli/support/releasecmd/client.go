@@ -32,6 +32,6 @@ func WithClient(c *factory.Call, via reach.Reach, signKey string, use func(*batc
 		if client.Plane.Team().ListDigest == before.ListDigest {
 			return err
 		}
-		c.Notef("fleet: the team has just changed, so fleet starts again")
+		c.Notef("fleet: the team just changed; starting over")
 	}
 }

@@ -31,7 +31,7 @@ func noteAll(c *command.Call, prefix string, lines []string) {
 	}
 }
 
-const question = "Go ahead (yes/no)? "
+const question = "Continue (yes/no)? "
 
 // Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
 func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
@@ -40,7 +40,9 @@ func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) er
 }
 
 // YesFlag returns --yes, for a command that asks about a doubtful plan.
-func YesFlag(yes *bool) command.Flag { return command.Bool(yes, "yes", "do not ask at a terminal") }
+func YesFlag(yes *bool) command.Flag {
+	return command.Bool(yes, "yes", "do not prompt for confirmation")
+}
 
 // ShowSync is Show for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
 func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {

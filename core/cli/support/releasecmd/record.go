@@ -36,6 +36,6 @@ func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leavin
 		return book.RecordVerdicts(writing, leaving...)
 	})
 	if err != nil {
-		c.Notef("fleet: warning: cannot record which versions are good, so fleet may later ask for a decision: %s", fault.Of(err).Msg)
+		c.Notef("fleet: warning: cannot record which versions are good, so fleet may ask you to decide later: %s", fault.Of(err).Msg)
 	}
 }

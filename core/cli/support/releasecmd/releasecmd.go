@@ -48,7 +48,7 @@ func noteExpiry(c *command.Call, sent release.Sent) {
 	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
 	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
 	if i >= 0 && !c.WantsJSON() && !isDetail {
-		c.Notef("the orders wait until %s; after that, fleet release sync leaves new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
+		c.Notef("the orders expire at %s; after that, fleet release sync queues new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
 	}
 }
 
@@ -59,7 +59,7 @@ func conclude(ctx context.Context, c *command.Call, book *release.Book, sent rel
 	end, err := book.Conclude(ctx, sent)
 	NoteSteps(c, end.Steps, Noting{})
 	if err != nil && ctx.Err() == nil {
-		c.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
+		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}
 	if end.Fate != "" && !c.WantsJSON() {
 		c.Notef("%s", end.Fate)
@@ -90,6 +90,6 @@ func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt t
 		return book.AcceptLoss(ctx, backupAt)
 	})
 	if err != nil {
-		c.Notef("fleet: warning: cannot bring the releases up to date: %s; for the next step, run: fleet", err)
+		c.Notef("fleet: warning: cannot update the releases: %s; to see what to do next, run: fleet", err)
 	}
 }

@@ -39,9 +39,9 @@ func decodeScript(name string, saved []byte) ([]byte, error) {
 	case len(bytes.TrimSpace(script)) == 0:
 		return nil, fault.Usagef("the script %s is empty", name)
 	case bytes.Contains(textfile.FirstLine(script), []byte{0}):
-		return nil, fault.Usagef("the script %s is not text", name).WithSteps(remedy.Fix("to run a program, copy it with fleet cp, and name it after --"))
+		return nil, fault.Usagef("the script %s is not a text file", name).WithSteps(remedy.Fix("to run a binary, copy it with fleet cp, and pass its path after --"))
 	case len(script) > wire.MaxOrderInput:
-		return nil, fault.Usagef("in UTF-8, the script is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
+		return nil, fault.Usagef("after conversion to UTF-8, the script exceeds the limit of %d KiB per order", wire.MaxOrderInput>>10)
 	}
 	return script, nil
 }
@@ -61,7 +61,7 @@ func ReadPart(r io.Reader, what string) ([]byte, error) {
 		return nil, fmt.Errorf("cannot read %s: %w", what, err)
 	}
 	if len(data) > wire.MaxOrderInput {
-		return nil, fault.Usagef("%s is longer than %d KiB, the limit for an order", what, wire.MaxOrderInput>>10)
+		return nil, fault.Usagef("%s exceeds the limit of %d KiB per order", what, wire.MaxOrderInput>>10)
 	}
 	return data, nil
 }

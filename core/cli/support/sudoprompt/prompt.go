@@ -133,7 +133,7 @@ func askProgram(ctx context.Context, program, prompt string) ([]byte, error) {
 		err = cmd.Start()
 	}
 	if err != nil { // the error would quote the variable, which may hold the password by mistake
-		return nil, errors.New("cannot run the program that SSH_ASKPASS names")
+		return nil, errors.New("cannot run the program in SSH_ASKPASS")
 	}
 	defer context.AfterFunc(ctx, func() { out.Close() })()
 	text, _ := io.ReadAll(io.LimitReader(out, maxAnswer))

@@ -38,7 +38,7 @@ func Around(ctx context.Context, call *command.Call, run func(context.Context) e
 		isAskedFor = isAskedFor || !isOnlyLearned(changed)
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
 			command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(saveErr))
-			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
+			c.Notef("fleet: this change is not saved in the team's directory yet; to try again, run: fleet team save")
 		}
 	}
 	edited := f.Edited()

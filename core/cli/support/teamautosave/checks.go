@@ -20,11 +20,11 @@ func Plane(c *factory.Call) (*localstate.Plane, error) {
 }
 
 func errNoTeam(p *localstate.Plane) error {
-	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
+	return fault.New(fault.NotFound, "no_team", "this workstation has no team for the plane %s", p.URL()).
 		WithSteps(
 			remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
-			remedy.Fix("to get your own team back on a new computer", "team", "recover"),
-			remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
+			remedy.Fix("to recover your own team on a new workstation", "team", "recover"),
+			remedy.Fix("to create a team", "team", "init", "DIR").WithPlaceholder(),
 		)
 }
 

@@ -22,7 +22,7 @@ func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disp
 		return nil
 	}
 	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
-	c.Notef("fleet: a team selects machines by their signed labels, and only the plane has these:")
+	c.Notef("fleet: a team selects machines by signed labels, but these labels exist only at the plane:")
 	for _, d := range disputes {
 		c.Notef("  %s  %s", d.Name, phrase.Pairs(d.Unsigned()))
 	}
@@ -32,7 +32,7 @@ func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disp
 		agreed, err = c.Confirm(ctx, "Sign them for the team (yes/no)? ")
 	}
 	if !agreed {
-		c.Notef("fleet: they stay unsigned; fleet team status has the commands that sign or remove them")
+		c.Notef("fleet: the labels remain unsigned; fleet team status shows the commands to sign or remove them")
 		return err
 	}
 	for _, d := range disputes {

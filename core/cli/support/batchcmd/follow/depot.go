@@ -70,7 +70,7 @@ const (
 )
 
 // ErrNotUploaded means that the depot lacks all or the rest of a stream.
-var ErrNotUploaded = errors.New("the machine has not uploaded it so far, or it has expired or was lost in a restore")
+var ErrNotUploaded = errors.New("the machine has not uploaded it yet, or it expired or was lost in a restore")
 
 // address returns the zero value if the depot cannot have output of the machine. d may be nil.
 func (d *Depot) address(machine string) order.Address {
@@ -245,9 +245,9 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		case !missing:
 			return nil, false, err
 		case d.next.Number == 0:
-			return nil, false, fmt.Errorf("the depot does not have it: %w", ErrNotUploaded)
+			return nil, false, fmt.Errorf("not found in the depot: %w", ErrNotUploaded)
 		default:
-			return nil, false, fmt.Errorf("the depot does not have the rest: %w", ErrNotUploaded)
+			return nil, false, fmt.Errorf("the rest is not in the depot: %w", ErrNotUploaded)
 		}
 		if err := pauses.Wait(ctx); err != nil {
 			return nil, false, err

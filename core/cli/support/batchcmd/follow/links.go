@@ -123,12 +123,12 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 	switch {
 	case err != nil: // opening the link reports it
 	case p.Login().HasLimitedKey():
-		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key has no SSH login")
+		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key cannot log in over SSH")
 	case one.Link.Sudo() && p.Links().RefusedWithin(*one.Link, refusalCountsFor):
-		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "your last login has not got through sudo").
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo failed during your last SSH login").
 			WithSteps(remedy.Fix("to log in", "sessions", one.Label()))
 	case p.Links().RefusedWithin(*one.Link, refusalCountsFor):
-		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "SSH has refused your last login").
+		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "your last SSH login was refused").
 			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))
 	}
 	return nil
@@ -148,7 +148,7 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 	}
 	agent.Close()
 	if ctx.Err() == nil && within.Err() != nil {
-		return fault.New(fault.Unreachable, "unreachable", "SSH has not connected within %v", limit)
+		return fault.New(fault.Unreachable, "unreachable", "SSH did not connect within %v", limit)
 	}
 	return err
 }
@@ -229,7 +229,7 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 		StderrTerminal: command.IsTerminal(one.Stderr),
 		Patience:       reconnectWithin,
 		Lost: func(from, to int64) {
-			one.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
+			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 		},
 	})
 	if err == nil && exit.Error != "" {

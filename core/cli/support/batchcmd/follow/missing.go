@@ -19,7 +19,7 @@ func (s *watching) giveUpOutput(m *watched, err error) {
 	again := outputStep(phrase.OrderName(m.Order)).Sentence()
 	switch {
 	case err == nil || !s.Source.Reaches(m.Machine):
-		m.missing = &wire.MissingOutput{Code: codeOutputStays, Message: "SSH does not reach the machine", Hint: again}
+		m.missing = &wire.MissingOutput{Code: codeOutputStays, Message: "the machine is not reachable over SSH", Hint: again}
 		if s.SuggestDepot {
 			m.missing.Hint += "\n" + DepotStep.Sentence()
 		}
@@ -40,9 +40,9 @@ func (s *watching) noteOutputStays(m batch.Member) {
 	switch {
 	case s.Report.OmitsSuccesses(), !s.firstTime("output stays"):
 	case s.single:
-		s.notef("fleet: the output stays on %s, because SSH does not reach it%s", m.Label(), advice)
+		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.Label(), advice)
 	default:
-		s.notef("fleet: the output stays on the machines that SSH does not reach, such as %s%s", s.Report.Label(m.Machine), advice)
+		s.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", s.Report.Label(m.Machine), advice)
 	}
 }
 

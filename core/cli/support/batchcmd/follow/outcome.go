@@ -28,7 +28,7 @@ func Exit(o wire.OrderRecord) (int, error) {
 	code := cmp.Or(o.Code, o.State)
 	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", phrase.OrderName(o), phrase.OrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
-		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", phrase.OrderName(o), phrase.OrderState(o))
+		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is unknown", phrase.OrderName(o), phrase.OrderState(o))
 	}
 	return 0, f.WithSteps(refusalSteps(o)...)
 }
@@ -36,12 +36,12 @@ func Exit(o wire.OrderRecord) (int, error) {
 // unsignedError returns the error for a result that is only the plane's word.
 func unsignedError(o wire.OrderRecord) error {
 	name := phrase.MachineName(o.MachineName, o.Machine)
-	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", phrase.OrderName(o)).
+	return fault.New(fault.Failure, o.Code, "the plane reports that the order %s is done, but the machine did not sign that result", phrase.OrderName(o)).
 		WithSteps(
 			localstate.PullStep,
-			remedy.Fix("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed"),
-			remedy.Look("if the agent was rolled back or installed again, connect once", "sessions", name),
-			remedy.Fix("without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
+			remedy.Fix("the plane may be compromised, or one of its replicas is too old for signed results: ask its operator to update planed"),
+			remedy.Look("if the agent was rolled back or reinstalled, connect to it once", "sessions", name),
+			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
 		)
 }
 
@@ -52,52 +52,52 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 	case wire.OrderSignerUnknown:
 		return []remedy.Step{
 			remedy.Fix("the machine does not accept the key that signed the order"),
-			remedy.Fix("in a team, an administrator gives the key the rights that it needs with fleet team add, and then runs", "team", "sync", name),
-			remedy.Fix("on your own machine without a team, to accept your login key", "signers", "add", name),
+			remedy.Fix("in a team, an administrator must grant the key access with fleet team add, and then run", "team", "sync", name),
+			remedy.Fix("without a team, to make your own machine accept your login key", "signers", "add", name),
 		}
 	case wire.OrderListsMissing:
 		return []remedy.Step{
-			remedy.Fix("the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run", "team", "sync", name),
+			remedy.Fix("the machine is missing member lists that the order could not include; update your copy of the team's directory, and run", "team", "sync", name),
 			remedy.Fix("if the machine refuses that too, first update its agent", "update", "--or-order", name),
 		}
 	case wire.OrderNotAllowed:
 		return []remedy.Step{
-			remedy.Fix("the key is limited, and may not use this command, one of its arguments or options, or this machine"),
+			remedy.Fix("the key is limited, and is not allowed to use this command, one of its arguments or options, or this machine"),
 			remedy.Look("to see what it may run, and on which machines", "team", "status"),
-			remedy.Fix("for a key outside a team, ask the person who has added it to " + name),
+			remedy.Fix("for a key outside a team, ask the user who added it to " + name),
 		}
 	case wire.OrderSignerExpired:
-		return []remedy.Step{remedy.Fix("the time for which the machine accepts the key has run out; to extend it, repeat its fleet team add or fleet signers add with the same limits and a later --until")}
+		return []remedy.Step{remedy.Fix("the key has expired on this machine; to extend it, rerun fleet team add or fleet signers add with the same limits and a later --until")}
 	case wire.OrderAuthorEnded:
 		if o.Release != nil {
-			return []remedy.Step{remedy.Fix("the key that wrote this version has ended; if you trust the version", "release", "keep", o.Release.Name)}
+			return []remedy.Step{remedy.Fix("the key that published this version is no longer valid; if you trust the version", "release", "keep", o.Release.Name)}
 		}
-		return []remedy.Step{remedy.Fix("the key that wrote this work has ended; if you trust the work, submit it as a new batch")}
+		return []remedy.Step{remedy.Fix("the key that created this order is no longer valid; if you trust the command, submit it as a new batch")}
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return []remedy.Step{
 			localstate.PullStep,
-			remedy.Look("the machine was installed again or lost its key for orders; connect to it once, before you submit the order with a new ID", "sessions", name),
-			remedy.Look("if the machine has the blocker journal_lost, this prints a command that needs no connection", "show", name),
-			remedy.Fix("without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
+			remedy.Look("the machine was reinstalled or lost its encryption key; connect to it once, then submit the order with a new ID", "sessions", name),
+			remedy.Look("if the machine has the blocker journal_lost, this prints a fix that works without a connection", "show", name),
+			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS on your workstation", "host", "audience", name, "ADDRESS").WithPlaceholder(),
 		}
 	case wire.OrderForgotten:
-		return []remedy.Step{remedy.Look("the machine has lost its record of the order; if its disk forgets changes at a boot, this has the remedy", "show", name)}
+		return []remedy.Step{remedy.Look("the machine lost its record of the order; if its disk is reset on reboot, see", "show", name)}
 	case wire.CodeDiskForgets:
-		return []remedy.Step{remedy.Look("the machine's disk would forget the order at the reboot; for the remedy", "show", name)}
+		return []remedy.Step{remedy.Look("the machine's disk is reset on reboot, which would lose the order; for the fix, see", "show", name)}
 	case wire.CodeNotAtBoot:
-		return []remedy.Step{remedy.Look("the agent would not start again after the reboot; for the remedy", "show", name)}
+		return []remedy.Step{remedy.Look("the agent would not start after the reboot; for the fix, see", "show", name)}
 	case wire.OrderCannotReboot:
-		return []remedy.Step{remedy.Fix("--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot")}
+		return []remedy.Step{remedy.Fix("--reboot requires an agent that runs as root, or a sudoers rule such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot")}
 	case wire.OrderReleaseOlder:
 		return []remedy.Step{remedy.Look("the machine has a later version of the release; to see it", "show", name)}
 	case wire.OrderReleaseAhead:
-		return []remedy.Step{remedy.Fix("the version was signed more than an hour ahead of the plane's clock; correct the clock of the computer that published it")}
+		return []remedy.Step{remedy.Fix("the version was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that published it")}
 	case wire.OrderSignedAhead:
-		return []remedy.Step{remedy.Fix("the order was signed more than an hour ahead of the plane's clock; correct the clock of the computer that signed it")}
+		return []remedy.Step{remedy.Fix("the order was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that signed it")}
 	case wire.OrderReleasesFull:
-		return []remedy.Step{remedy.Look("a machine has at most "+strconv.Itoa(wire.MaxReleases)+" releases; to see them", "show", name)}
+		return []remedy.Step{remedy.Look("a machine can have at most "+strconv.Itoa(wire.MaxReleases)+" releases; to see them", "show", name)}
 	case wire.OrderEachUnreadable:
-		return []remedy.Step{remedy.Fix("the machine's entry was sealed for a key that the machine no longer has; give the entry again with --each")}
+		return []remedy.Step{remedy.Fix("the per-machine file was encrypted for a key that the machine no longer has; send it again with --each")}
 	case wire.OrderWorkspaceMissing:
 		return []remedy.Step{remedy.Look("to list the workspaces", "workspace", "ls", name)}
 	}
@@ -144,25 +144,25 @@ func endsByItself(reason string) bool {
 func delayWords(reason string) string {
 	switch reason {
 	case wire.OrderWaitsCanary:
-		return "the other machines wait until the canaries have succeeded"
+		return "the other machines are waiting for the canaries to succeed"
 	case wire.OrderWaitsPlace:
-		return "the other machines wait for their turn; see fleet help rollouts"
+		return "the other machines are waiting for their turn; see fleet help rollouts"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
 	case wire.OrderWaitsRelease:
-		return "a later version of the release is on its way, and this one runs only if that one does not succeed"
+		return "a later version of the release is pending; this version runs only if that one fails"
 	case wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy:
-		return "waiting for other work to end"
+		return "waiting for other work to finish"
 	case wire.AwaitsBoot, wire.OrderWaitsBoot, wire.OrderShuttingDown:
 		return "waiting for the machine to return from a shutdown"
 	case wire.AwaitsCheck:
-		return "waiting for the canary's next check, which shows that it is still online"
+		return "waiting for the canary's next check-in to confirm that it is still online"
 	case wire.CodeClockSkew:
-		return "the machine's clock is wrong; fleet show prints the command that sets it"
+		return "the machine's clock is wrong; fleet show prints the command to set it"
 	case wire.OrderNotProbed:
-		return "waiting for the first probes of the agent"
+		return "waiting for the agent's first probes"
 	case wire.OrderSurvivors:
-		return "the order was cut off, but has processes that the agent cannot end"
+		return "the order was cut off, but left processes that the agent cannot kill"
 	}
 	return ""
 }

@@ -87,11 +87,11 @@ func (s *watching) exitCause(m *watched) fanout.ExitCause {
 func warningWords(code string) string {
 	switch code {
 	case wire.WarningCheckNotKept:
-		return "warning: the --verify script fails without $FLEET_FILES, so the machine keeps no health check for this version"
+		return "warning: the --verify script fails without $FLEET_FILES, so the machine will not use it as a health check for this version"
 	case wire.OrderFetchFailed:
-		return "warning: the command has succeeded, but files of --fetch are missing"
+		return "warning: the command succeeded, but some --fetch files are missing"
 	case wire.WarningDepotUnreachable:
-		return "warning: after the change, the depot does not answer this machine; output, files and meetings need it"
+		return "warning: since the change, this machine cannot reach the depot, which it needs for output, files and relayed connections"
 	}
 	return "warning: " + code
 }

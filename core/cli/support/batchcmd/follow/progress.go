@@ -45,13 +45,13 @@ func stuckWords(code string) string {
 	case wire.StuckUnreachable:
 		return "the machine cannot connect to the depot"
 	case wire.StuckSilent:
-		return "the machine gets no answer from the depot"
+		return "the machine gets no response from the depot"
 	case wire.StuckCertificate:
-		return "the machine sees a wrong certificate, as behind a captive portal"
+		return "the machine sees the wrong certificate, possibly from a captive portal"
 	case wire.StuckProxy:
-		return "the machine's proxy does not connect it to the depot"
+		return "the machine's proxy does not allow connections to the depot"
 	case wire.StuckFailing:
-		return "the depot answers the machine with an error"
+		return "the depot returns an error to the machine"
 	}
 	return ""
 }

@@ -177,12 +177,12 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		submitted = submitted || m.Order.ID != ""
 		retriable = retriable || m.Order.ID != "" && m.Order.Failed()
 		if slices.Contains([]string{wire.OrderUndone, wire.OrderUndoFailed, wire.OrderUnverified}, m.Order.Code) {
-			retryText = "if the cause was on the machines, run the same scripts again"
+			retryText = "if the problem was on the machines, rerun the same scripts"
 		}
 	}
 	if !submitted {
 		if len(s.members) > 0 {
-			c.Notef("no order is known to have reached the plane")
+			c.Notef("the plane did not confirm any of the orders")
 		}
 		if !s.single && len(s.members) < len(s.Report.Results()) {
 			c.Notef("%s", left.Counts)
@@ -190,7 +190,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		return nil
 	}
 	if s.detached && s.Incidental {
-		c.Notef("fleet does not wait for the orders; to see their results: %s", command.Quote("fleet", "order", "wait", s.Batch))
+		c.Notef("not waiting for the orders; to see their results: %s", command.Quote("fleet", "order", "wait", s.Batch))
 		return nil
 	}
 	if s.detached {
@@ -209,7 +209,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
 	}
 	if command.IsTerminal(c.Stderr) && !s.Incidental && slices.ContainsFunc(s.members, isFailedCommand) {
-		c.Notef("%s", remedy.Accept("a member can clear the alarm for this failure", "order", "dismiss", s.Batch).Sentence())
+		c.Notef("%s", remedy.Accept("a team member can dismiss this failure", "order", "dismiss", s.Batch).Sentence())
 	}
 	return nil
 }

@@ -134,7 +134,7 @@ func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
 // leftRunning adds to an error of fleet itself that the batch goes on.
 func leftRunning(err error, name string) error {
 	f := fault.Of(err)
-	return f.AddSteps(remedy.Look("the batch goes on; to follow it", "order", "wait", name))
+	return f.AddSteps(remedy.Look("the batch is still running; to follow it", "order", "wait", name))
 }
 
 // Detach reports the members as they are, without asking the plane. Orders that have not ended are no error.
