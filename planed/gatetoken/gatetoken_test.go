@@ -335,6 +335,7 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 	}
 	idle := rotation.State{Version: 2, Digest: v[2].value.Digest(), High: 2}
 	manual := rotation.State{Version: 2, Digest: v[2].value.Digest(), Second: 3, SecondDigest: v[3].value.Digest(), High: 3}
+	swapped := rotation.State{Version: 3, Digest: manual.SecondDigest, Second: 2, SecondDigest: manual.Digest, High: 3}
 	running := idle
 	running.High = 3
 	running.Run = &rotation.Run{From: 2, FromDigest: idle.Digest, To: 3, ToDigest: manual.SecondDigest, Step: "roll"}
@@ -353,6 +354,8 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 		"replaced after a leak":             {running, [2]int64{4, 1}, [2]int64{4}, []int64{2, 3, 4}, true},
 		"new secondary":                     {idle, [2]int64{2, 3}, [2]int64{2, 3}, []int64{2, 3}, false},
 		"swapped":                           {manual, [2]int64{3, 2}, [2]int64{3, 2}, []int64{2, 3}, true},
+		"reverted after a swap":             {swapped, [2]int64{2}, [2]int64{3, 2}, []int64{2, 3}, true},
+		"swapped back":                      {swapped, [2]int64{2, 3}, [2]int64{2, 3}, []int64{2, 3}, true},
 		"replica missed a new secondary":    {manual, [2]int64{2}, [2]int64{2, 3}, []int64{2, 3}, false},
 		"restored before the next rotation": {running, [2]int64{3, 4}, [2]int64{4}, []int64{3, 4}, true},
 		"restored and reverted":             {idle, [2]int64{1}, [2]int64{4}, []int64{4}, true},

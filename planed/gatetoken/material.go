@@ -50,6 +50,11 @@ func (f Files) hasRetired(s rotation.State) bool {
 	})
 }
 
+// undoesSwap reports whether the files contain only the old token, although machines are already being given the new one.
+func (f Files) undoesSwap(s rotation.State) bool {
+	return f.secondary == nil && f.primary.version == s.Second && s.Second < s.Version
+}
+
 // ahead reports whether the files contain a version newer than any that the rotation state has seen.
 func (f Files) ahead(s rotation.State) bool {
 	return slices.ContainsFunc(f.tokens(), func(t *token) bool { return t.version > s.High })
@@ -85,6 +90,7 @@ func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
 	case s.Running(), isRetired(s, found.primary): // the files cannot decide
 	case !complete:
 		return usable
+	case found.undoesSwap(s):
 	case usable.same(found) && (edited || found.ahead(s)):
 		return found
 	}
@@ -121,7 +127,7 @@ func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding,
 			found.primary.version, m.primary, s.High+1)
 	}
 	m.revertedAt.Store(nil)
-	if edited && found.hasRetired(s) {
+	if edited && (found.hasRetired(s) || found.undoesSwap(s)) {
 		m.noteReverted(s, found)
 	} else if !use.same(found) {
 		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens", "found", found.primary.version, "current", s.Target())
@@ -145,8 +151,11 @@ func (m Material) edited(s rotation.State, found, held Files) bool {
 
 func (m Material) noteReverted(s rotation.State, found Files) {
 	if !m.Reverted() {
-		m.Log.Warn("the gate token file was reverted to a retired version; keeping the current token",
-			"file", m.primary, "found", found.primary.version, "current", s.Target(), "next_free_version", s.High+1)
+		message := "the gate token file was reverted to a retired version; keeping the current token"
+		if found.primary != nil && found.primary.version == s.Version && isRetired(s, found.primary) {
+			message = "the gate token file has a new value under the current version; keeping the current token until the version is raised"
+		}
+		m.Log.Warn(message, "file", m.primary, "found", found.primary.version, "current", s.Target(), "next_free_version", s.High+1)
 	}
 	m.revertedAt.Store(new(time.Now()))
 }

@@ -242,7 +242,8 @@ func (r *Row) answer(echo wire.Requests) {
 	if r.Credential.There() {
 		pending := !r.Asked.Rotate.IsZero()
 		clear(&r.Asked.Rotate, echo.Rotate)
-		if pending && r.Asked.Rotate.IsZero() {
+		isReplaced := !r.IssuedAt.Before(r.RevivedAt) // whoever holds the revived credential can send the echo
+		if pending && r.Asked.Rotate.IsZero() && isReplaced {
 			r.RevivedAt = time.Time{}
 		}
 		if r.Asked.Rotate.IsZero() {
