@@ -176,7 +176,7 @@ func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
 	m.waitFor("the new output with its query", func() bool { return shown.String() == "old;new\x1b[6n;" })
 	io.WriteString(outer, "~.")
 	m.waitFor("whole lines after the end", func() bool {
-		return strings.HasSuffix(shown.String(), ";\r\nfleet: detached; the session goes on\r\nto return: fleet attach box "+s.ID+"\r\n")
+		return strings.HasSuffix(shown.String(), ";\r\nfleet: detached; the session is still running\r\nto reattach: fleet attach box "+s.ID+"\r\n")
 	})
 	if code := <-exit; code != 0 {
 		t.Errorf("exit code %d", code)

@@ -122,7 +122,7 @@ func TestExecCommand(t *testing.T) { // R33, R34
 		{args: []string{"exec", "box", "--", "cat"}, stdin: "not passed on"},
 		{args: []string{"exec", "-i", "box", "--", "cat"}, stdin: "passed on", out: "passed on"},
 		{args: []string{"exec", "box", "--env", "A=1,2 ", "--env-file", env, "--", "sh", "-c", `echo "$A|$FROM_FILE"`}, out: "1,2 |a b=c\n"},
-		{args: []string{"exec", "box", "--", "kill -9 me"}, errOut: "fleet: box: kill -9 me: executable file not found in $PATH\nhint: fleet starts the command without a shell; to use one:\n      fleet exec box -- sh -c 'kill -9 me'\n", exit: 127},
+		{args: []string{"exec", "box", "--", "kill -9 me"}, errOut: "fleet: box: kill -9 me: executable file not found in $PATH\nhint: fleet runs the command without a shell; to use one:\n      fleet exec box -- sh -c 'kill -9 me'\n", exit: 127},
 		{args: []string{"exec", "box", "--", "sh", "-c", "kill -9 $$"}, exit: 137},
 		{args: []string{"exec", "box", "--dir", "", "--", "pwd"}, errOut: "fleet: --dir is empty\n", exit: 2},
 		{args: []string{"exec", "box", "-w", "none", "--", "true"}, errOut: "fleet: no workspace named \"none\"\n", exit: 255},
@@ -166,7 +166,7 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 	var said output
 	exit := app.Main([]string{"fleet", "exec", "box", "--", "sh", "-c", "trap '' INT; exec cat /dev/zero"},
 		command.IO{Stdin: strings.NewReader(""), Stdout: full, Stderr: &said, Notify: notify, Getenv: func(string) string { return "" }})
-	if exit != fault.Interrupted || !strings.Contains(said.String(), "the session goes on") {
+	if exit != fault.Interrupted || !strings.Contains(said.String(), "the session is still running") {
 		t.Errorf("exit %d: %s", exit, said.String())
 	}
 	m.killSessionHosts()

@@ -42,16 +42,16 @@ contains the exit code, and a code that fleet help code explains.`},
 	{Name: "strict", Summary: "the rules for scripts and jobs", Text: `
 Set FLEET_STRICT=1 in every script, or pass --strict. Programs named fleet-NAME inherit it.
 
-  - Machine names are exact.
+  - Machine names must be exact.
   - A label or fact key that no machine has is an error.
   - An empty selection fails in commands that act or wait, such as exec, run,
     cp and wait. Lists, and commands that converge on a state, succeed.
-  - With --json or --jsonl, one machine gives the same document and exit code
-    as many.
-  - Output in JSON is always a string. If it is not UTF-8, a _b64 field has
-    the exact bytes.
+  - With --json or --jsonl, the document and exit code are the same for one
+    machine as for many.
+  - Output in JSON is always a string. If it is not UTF-8, a _b64 field
+    contains the exact bytes.
   - Piped input is an error without -i or -n. A closed, empty pipe is fine.
-  - A time limit exits 8 unless something else failed. An order that its
+  - A timeout exits with 8 unless something else failed. An order that its
     machine kills at --timeout counts as failed.
   - A successful --detach reports "ok": true, and ls -o name prints no header.
   - An install fails if the agent would not survive a logout.`},

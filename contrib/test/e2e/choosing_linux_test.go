@@ -55,7 +55,7 @@ func TestManyMachinesAreGroupedAndHungOneIsEnded(t *testing.T) {
 
 	w.must("fleet", "host", "unlink", "web-10")
 	r := w.run("fleet", "exec", "--all", "--reachable", "--", "id", "-un")
-	if r.exit != 0 || r.out != "web-2: dana\n" || !strings.Contains(r.err, "no link: web-10") || !strings.Contains(r.err, "fleet run") {
+	if r.exit != 0 || r.out != "web-2: dana\n" || !strings.Contains(r.err, "skipped machines without a link: web-10") || !strings.Contains(r.err, "fleet run") {
 		t.Errorf("want only the machine with a link, and a hint for the other one, got %s", r)
 	}
 }

@@ -37,7 +37,7 @@ func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 		t.Errorf("more than one login has failed: %s", log)
 	}
 	meeting := mo.atTerminal("exec", "web", "--", "id")
-	w.screen(&meeting.screen, "SSH refuses your login")
+	w.screen(&meeting.screen, "SSH refused your login")
 	w.screen(&meeting.screen, "(dana)")
 	if table := w.must("fleet", "sessions", "web", "--since", "1h"); !regexp.MustCompile(` mo +session .* id\n`).MatchString(table) {
 		t.Errorf("the record lacks the person of the meeting:\n%s", table)

@@ -195,6 +195,6 @@ func (b devBox) reportsGapToPipe() {
 	id := b.detach("box", fmt.Sprint("head /dev/zero -c ", leftOutput)).ID
 	b.waitForEnd(id)
 	b.fails(0, "bytes of output are missing", "attach", "box", id)
-	b.fails(255, "the output lacks", "attach", "box", id, "--from", "0")
+	b.fails(255, "bytes of output are missing; the command", "attach", "box", id, "--from", "0")
 	b.typing("attach", "box", id).ends("fleet: skipped 48")
 }

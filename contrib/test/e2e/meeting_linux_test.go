@@ -117,7 +117,7 @@ func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 	w.fails(9, "over a relayed connection", "stop", "kiosk", "--via-depot")
 
 	shell := w.typing("shell", "kiosk")
-	shell.shows("no link to kiosk; asking it to meet you at the depot (its next check is in")
+	shell.shows("no link to kiosk; asking it to connect through the depot (next check-in in")
 	shell.shows("dana@")
 	shell.answers("kept=confidential; echo $((6*7))", "42")
 	restartDepot()
@@ -323,7 +323,7 @@ func TestMeetingReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box", "--meetings", "off")
-	w.fails(255, "none is chosen", "exec", "box", "--via-depot", "--", "true")
+	w.fails(255, "but no depot is configured", "exec", "box", "--via-depot", "--", "true")
 	bucket := `{"url":"https://127.0.0.1:1","pin":"","bucket":"fleet"}`
 	if err := os.WriteFile(w.dir+"/home/.local/state/fleet/depot.json", []byte(bucket), 0o600); err != nil {
 		t.Fatal(err)

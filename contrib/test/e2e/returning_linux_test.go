@@ -17,7 +17,7 @@ import (
 func (s *typedShell) leaves() {
 	s.w.t.Helper()
 	io.WriteString(s.terminal, "\x1c")
-	s.ends("to return: fleet attach ")
+	s.ends("to reattach: fleet attach ")
 }
 
 func (b devBox) findsSessions() {
@@ -31,8 +31,8 @@ func (b devBox) findsSessions() {
 		shell.answers(fmt.Sprint("echo $kept-", i), fmt.Sprint("value-", i))
 		shell.leaves()
 	}
-	b.fails(255, "already runs", "exec", "box", "--name", "api", "--", "true")
-	b.fails(255, "already runs", "shell", "box", "--name", "api")
+	b.fails(255, "is already running", "exec", "box", "--name", "api", "--", "true")
+	b.fails(255, "is already running", "shell", "box", "--name", "api")
 	b.fails(2, "not a session name", "shell", "box", "--name", "")
 
 	b.must("fleet", "exec", "-t", "--detach", "--name", "agent", "box", "--", "sh", "-c", `printf '\033]9;May I push?\007asking'; exec cat`)
@@ -164,7 +164,7 @@ func (b devBox) renewsMeetingAndLogin() {
 }
 
 func (b devBox) reportsReboot() {
-	const cause = "a shutdown or reboot of the machine has ended the session"
+	const cause = "the session was terminated by a shutdown or reboot"
 	b.must("fleet", "workspace", "create", "box", "chores")
 	window := b.typing("exec", "-t", "--name", "tidy", "-w", "chores", "box", "--", "sh", "-c", `trap "exit 0" TERM HUP; echo ready; while :; do sleep 1000 & wait; done`)
 	window.shows("ready")

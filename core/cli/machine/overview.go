@@ -34,19 +34,19 @@ func overviewCommand() *command.Command {
 	return &command.Command{
 		Name:    "overview",
 		Summary: "show what needs attention now",
-		Help: `fleet names each problem of machines, orders, releases, the team and the server. Below it are the
-steps that end it, the harmless ones first. A step says who must do it if you cannot, and what it
-destroys. In --json, the field attention has the same.
+		Help: `fleet lists each problem with machines, orders, releases, the team and the server, followed by
+the steps to resolve it, safest first. Each step says what it destroys, and who must perform it
+if you cannot. With --json, the same information is in the attention field.
 
-fleet without arguments prints one screen of this. It waits only three seconds for the plane, and
-its exit code is 0 even without a login or a plane.
+Running fleet without arguments prints one screen of this overview. It waits only three seconds
+for the plane, and exits with code 0 even without a login or a plane.
 
---check works as a Nagios plugin. The first line sums up, and the exit code is 0 (OK), 1 (WARNING),
-2 (CRITICAL) or 3 (UNKNOWN). On a member's computer, it also covers what the plane cannot see: the
-team, its releases and the depot. A token cannot see them, so the result is UNKNOWN instead of OK,
-unless you add --strict.`,
+--check makes this command a Nagios plugin. The first line is a summary, and the exit code is 0
+(OK), 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN). On a member's workstation, it also checks what
+the plane cannot see: the team, its releases and the depot. A token cannot see those either, so
+with a token the result is UNKNOWN instead of OK, unless you add --strict.`,
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.check, "check", "print and exit as a Nagios plugin does"),
+			command.Bool(&opts.check, "check", "use Nagios plugin output and exit codes"),
 			command.Bool(&opts.greet, "greet", "").Hidden(),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runOverview(ctx, c, opts) }),
@@ -92,7 +92,7 @@ You are not logged in.
 `)
 	default:
 		command.PrintError(c.Stdout.Raw(), "fleet", fault.Of(err))
-		c.Stdout.Printf("Machines that your SSH logs in to need no plane. To list them: fleet host ls\n")
+		c.Stdout.Printf("Machines that you can reach over SSH work without a plane. To list them: fleet host ls\n")
 	}
 	_, err = c.Stdout.Printf("fleet help lists the commands.\n")
 	return err
@@ -147,7 +147,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 	switch {
 	case len(items) > 0:
 	case s.LacksTeam:
-		lines = []string{"The plane reports no problem. This computer lacks the machines' team, so it cannot check members and releases."}
+		lines = []string{"The plane reports no problems. This workstation has not joined the machines' team, so it cannot check members and releases."}
 	default:
 		lines = contentLines(n, s.Caller)
 	}

@@ -43,29 +43,33 @@ func execCommand(via reach.Reach) *command.Command {
 		Name:    "exec",
 		Args:    "MACHINE…|SELECTOR -- CMD…",
 		Summary: "run a command on a machine",
-		Help: `fleet starts CMD without a shell and passes its arguments unchanged. For pipes and other shell
-syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null, and fleet warns of input that waits.
+		Help: `fleet runs CMD without a shell and passes its arguments unchanged. For pipes and other shell
+syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null, and fleet warns if there is
+unread input.
 
-The exit code is that of the command, or 128 plus the number of the signal that ended it, or
-255 if fleet itself failed. Background processes that the command leaves behind continue,
-but their output is discarded from a second after the command ends.
+The exit code is the command's exit code, 128 plus the signal number if a signal killed it, or
+255 if fleet itself failed. Background processes started by the command keep running, but their
+output is discarded starting one second after the command exits.
 
-The command continues if the connection is lost. It gets SIGTERM if nobody reads its output
-any more, as in a pipe to head. At a terminal, Ctrl-\ leaves it running: see fleet help attach.
+The command keeps running if the connection drops. It gets SIGTERM if its output is no longer
+being read, as in a pipe to head. On a terminal, Ctrl-\ detaches and leaves it running: see
+fleet help attach.
 
-With several machines, each line of output starts with the machine's name, and the exit code
-is 3 if some failed. The first interrupt is passed to the command on every machine, and fleet
-starts no further machine. The second interrupt leaves the commands running. With -i, fleet
-first reads all input, up to 64 MiB, and then gives it to every machine. On a terminal, fleet
-shows for which machines it waits.
+With several machines, each line of output starts with the machine's name, and the exit code is
+3 if some failed. The first interrupt is forwarded to the command on every machine, and fleet
+starts no further machines. A second interrupt exits fleet and leaves the commands running. With
+-i, fleet first reads all input, up to 64 MiB, and then sends it to every machine. On a
+terminal, fleet shows which machines it is waiting for.
 
-At --timeout, fleet sends SIGTERM to the command and all that it has started, and SIGKILL five
-seconds later. The time counts for each machine, from when fleet starts to connect. fleet itself
-enforces it: for a limit that holds without a connection, use fleet run.
+When --timeout expires, fleet sends SIGTERM to the command and every process it started, then
+SIGKILL five seconds later. The timeout applies to each machine separately, starting when fleet
+begins to connect. fleet itself enforces it; for a limit that holds without a connection, use
+fleet run.
 
-With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if
-it is not UTF-8. The result of a machine, with the exit code, follows its output. With --json and
-several machines, one document has the result and the output of each, as for fleet run.`,
+With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if it
+is not UTF-8. Each machine's result, including the exit code, follows its output. With --json
+and several machines, a single document contains each machine's result and output, as with fleet
+run.`,
 		Max:         -1,
 		Rest:        command.RestRequired,
 		ArgFlags:    fanout.Selectors(),
@@ -83,15 +87,15 @@ several machines, one document has the result and the output of each, as for fle
 			opts.variables.Flags(),
 			command.Flags{
 				fanout.GroupFlag(&opts.group),
-				command.Duration(&opts.timeout, "timeout", 0, "end the command after `D`; 0 means no limit"),
+				command.Duration(&opts.timeout, "timeout", 0, "stop the command after `D`; 0 means no limit"),
 			},
 			command.Flags{
 				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
-				opts.name.flag("call the session `NAME`; fails if you have a running session with that name"),
+				opts.name.flag("name the session `NAME`; fails if you have a running session with that name"),
 				opts.detachKey.Flag(),
 				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
-			}.For("leaving and returning"),
-			execSpec.Flags().With(command.Bool(&opts.quiet, "quiet", "print no summary unless a machine fails, as for cron").Alias("q")).For(fanout.ManyMachines),
+			}.For("detaching and reattaching"),
+			execSpec.Flags().With(command.Bool(&opts.quiet, "quiet", "print a summary only if a machine fails; useful under cron").Alias("q")).For(fanout.ManyMachines),
 		),
 		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runExec(ctx, c, via, opts) }),
@@ -102,23 +106,23 @@ several machines, one document has the result and the output of each, as for fle
 func (opts *execOptions) check(c *command.Call, many bool) error {
 	switch {
 	case opts.input.Send && opts.detach:
-		return fault.Usagef("-i and --detach exclude each other")
+		return fault.Usagef("cannot use -i with --detach")
 	case opts.sshAgent.forward && opts.detach:
-		return fault.Usagef("-A and --detach exclude each other")
+		return fault.Usagef("cannot use -A with --detach")
 	case opts.timeout != 0 && opts.detach:
-		return fault.Usagef("--timeout and --detach exclude each other").WithHint("fleet run --detach --timeout sets a limit that the machine enforces")
+		return fault.Usagef("cannot use --timeout with --detach").WithHint("fleet run --detach --timeout sets a limit that the machine enforces")
 	case opts.terminal && opts.input.None && !opts.detach:
-		return fault.Usagef("-t and -n exclude each other")
+		return fault.Usagef("cannot use -t with -n")
 	case opts.timeout < 0:
 		return fault.Usagef("--timeout must not be negative")
 	case opts.group && opts.detach:
-		return fault.Usagef("--group and --detach exclude each other")
+		return fault.Usagef("cannot use --group with --detach")
 	case many && opts.terminal && !opts.detach:
 		return fault.Usagef("-t works with a single machine only")
 	case opts.terminal && !opts.detach && c.JSONLines:
-		return fault.Usagef("-t and --jsonl exclude each other")
+		return fault.Usagef("cannot use -t with --jsonl")
 	case opts.scriptSet && (opts.terminal || opts.input.Send || opts.detach):
-		return fault.Usagef("--script cannot be used with -t, -i or --detach").WithHint("fleet run --script takes -i and --detach")
+		return fault.Usagef("--script cannot be used with -t, -i or --detach").WithHint("fleet run --script supports -i and --detach")
 	}
 	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check(), opts.input.Check(), opts.name.check(), opts.detachKey.Check())
 }
@@ -147,7 +151,7 @@ func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOpt
 	run := &execRun{call: c.Call, via: via, opts: opts, request: request, many: selection.Many()}
 	if opts.scriptSet {
 		if opts.script == "-" && selection.ReadsInput() {
-			return fault.Usagef("standard input cannot have both the script and the machines")
+			return fault.Usagef("cannot read both the script and the machine list from standard input")
 		}
 		if err := run.useScript(); err != nil {
 			return err

@@ -50,14 +50,14 @@ func errNameTaken(agent *reach.Agent, running *wire.Session) error {
 	if running.Workspace != "" {
 		where = "in the workspace " + running.Workspace
 	}
-	return fault.New(fault.Refused, wire.CodeExists, "your session %s already runs, %s; nothing was started", running.Name, where).
-		WithHint("choose another name, or return to it: %s", command.Quote("fleet", "attach", agent.One.Label(), running.Name))
+	return fault.New(fault.Refused, wire.CodeExists, "your session %s is already running %s; nothing was started", running.Name, where).
+		WithHint("choose another name, or attach to it: %s", command.Quote("fleet", "attach", agent.One.Label(), running.Name))
 }
 
 // checkSession refuses an argument that cannot name a session.
 func checkSession(word string) error {
 	if !sessionid.IsPrefix(word) && wire.CheckSessionName(word) != nil {
-		return fault.Usagef("%q is not a session ID such as s_a2b3c4d5e6, or the name of a session", word).WithHint("fleet sessions lists the sessions of a machine")
+		return fault.Usagef("%q is neither a session name nor a session ID such as s_a2b3c4d5e6", word).WithHint("fleet sessions lists the sessions of a machine")
 	}
 	return nil
 }
@@ -80,9 +80,9 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 	case len(found) == 0:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "you have no session %q on %s", word, machine).WithHint("%s", list)
 	case word != "":
-		return nil, fault.Usagef("the IDs of %d sessions begin with %s", len(found), word).WithHint("%s --full", list)
+		return nil, fault.Usagef("%d sessions have IDs that begin with %s", len(found), word).WithHint("%s --full", list)
 	case !agent.One.Interactive():
-		return nil, fault.Usagef("you have %d running sessions on %s, so name one", len(found), machine).WithHint("%s --running", list)
+		return nil, fault.Usagef("you have %d running sessions on %s; specify one", len(found), machine).WithHint("%s --running", list)
 	}
 	return chooseSession(ctx, agent.One.Call.Call, found)
 }
@@ -93,7 +93,7 @@ func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.S
 		return nil, err
 	}
 	if !list.HasNames && !sessionid.IsPrefix(word) {
-		return nil, tooold.Agent(agent.One.Label(), "to know sessions by anything but their IDs")
+		return nil, tooold.Agent(agent.One.Label(), "to look up sessions by anything other than their full ID")
 	}
 	return matches(list.Sessions, word), nil
 }

@@ -124,7 +124,7 @@ func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.Ex
 	if _, err := a.Signal(ctx, id, "TERM"); err != nil {
 		var refused *agentclient.Error
 		if !errors.As(err, &refused) { // if the agent refuses the signal, the command has ended already
-			return nil, fmt.Errorf("cannot end session %s after the output pipe was closed: %w", id, err)
+			return nil, fmt.Errorf("cannot stop session %s after the output pipe was closed: %w", id, err)
 		}
 	}
 	var exit frame.ExitStatus

@@ -36,26 +36,27 @@ func sessionsCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "sessions",
 		Args:    "MACHINE…|SELECTOR",
-		Summary: "list the running and ended sessions of a machine",
-		Help: `A terminal shows each session's name, its foreground program, and the time since its last output or
-its end. The state "waiting" means that a program has rung the bell or sent a notification, and
-nobody has typed since. Meetings, fleet rsh and older sessions appear only with --full.
+		Summary: "list a machine's running and finished sessions",
+		Help: `On a terminal, fleet shows each session's name, its foreground program, and the time since it
+last produced output or exited. The state "waiting" means that a program rang the bell or sent a
+notification, and nobody has typed in the session since. Relayed connections, fleet rsh sessions
+and older sessions appear only with --full.
 
-A pipe gets all sessions, with their whole commands. Only --json has the scripts
-with which fleet itself runs a command or maintains the agent.
+In a pipe, fleet prints all sessions with their full commands. Only --json includes the scripts
+that fleet itself uses to run a command or maintain the agent.
 
---since reads the activity record instead: who has started which session, order, copy or
-forward, and with which result. It holds about a year. PERSON comes from sudo or from a
-signature, unless it begins with "claimed:". Root and the agent's account can alter the record.
+--since shows the activity log instead: who started each session, order, copy or forward, and
+the result. The log covers about a year. PERSON comes from sudo or from a signature, unless it
+begins with "claimed:". Root and the agent's account can modify the log.
 
-With several machines, --json prints one result for each machine, with its sessions in the field
-document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
+With several machines, --json prints one result per machine, with its sessions in the document
+field. --jsonl prints each machine's sessions, one per line, followed by its result.`,
 		Max: -1,
 		Flags: command.ListFlags().With(
-			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
-			command.Bool(&opts.full, "full", "list all sessions with their commands, as for a pipe"),
+			command.Bool(&opts.running, "running", "list only running sessions"),
+			command.Bool(&opts.full, "full", "list all sessions with their commands, as in a pipe"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
-			command.String(&opts.since, "since", "", "list who has done what since `TIME`, such as 90d"),
+			command.String(&opts.since, "since", "", "list who did what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
 		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
@@ -76,7 +77,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 		return runSessionsSince(ctx, c, via, selection, opts)
 	}
 	if opts.watch && c.JSON {
-		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
+		return fault.Usagef("cannot use --json with --watch, which prints continuously").WithHint("use --jsonl")
 	}
 	ctx, machines, err := meet.SelectFew(ctx, c, selection, via.Find)
 	if err != nil {

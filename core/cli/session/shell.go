@@ -28,12 +28,12 @@ func shellCommand(via reach.Reach) *command.Command {
 		Name:    "shell",
 		Args:    "MACHINE",
 		Summary: "open a login shell on a machine",
-		Help:    "To leave, press Ctrl-\\ or close the window. The shell keeps running. To return, repeat the command with the same --name, or use fleet attach, whose help has the details. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
+		Help:    "To detach, press Ctrl-\\ or close the window. The shell keeps running. To reattach, repeat the command with the same --name, or use fleet attach; see its help for details. Without a terminal, the shell reads commands from standard input. fleet exits with the shell's exit code.",
 		Min:     1, Max: 1,
 		Positional:  []*string{&opts.machine},
 		FailureExit: fault.ExecFailure,
 		Flags: command.Flags{
-			opts.name.flag("return to your running session `NAME`, or start a shell with that name"),
+			opts.name.flag("reattach to your running session `NAME`, or start a shell with that name"),
 			opts.sshAgent.flag(),
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
@@ -129,11 +129,11 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.terminal {
 		return exit, err
 	}
-	one.Notef("fleet: warning: an order needs %s for itself; your work can disturb it, and the machine may reboot", one.Label())
+	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.Label())
 	request.BesideOrder = true
 	_, exit, err = s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) == wire.CodeOrderAlone {
-		err = fault.Of(err).WithHint("this agent is too old for a shell beside such an order; fleet run --repair still works")
+		err = fault.Of(err).WithHint("this agent is too old to open a shell while an --alone order is running; fleet run --repair still works")
 	}
 	return exit, err
 }

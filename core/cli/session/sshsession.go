@@ -27,7 +27,7 @@ type sshAgentFlag struct {
 }
 
 func (f *sshAgentFlag) flag() command.Flag {
-	const usage = "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)"
+	const usage = "let the session use your ssh-agent while you are attached (default: ForwardAgent in the SSH configuration)"
 	return command.Bool(&f.forward, "forward-agent", usage).Alias("A").SetAnywhere(&f.set)
 }
 

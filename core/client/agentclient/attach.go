@@ -85,7 +85,7 @@ const lastAck = time.Second
 const readTimeout = 5 * time.Second
 
 // ErrDetached means that the client detached. The session continues.
-var ErrDetached = errors.New("detached; the session goes on")
+var ErrDetached = errors.New("detached; the session is still running")
 
 // ErrOutput means that the client could not write the session's output.
 var ErrOutput = errors.New("cannot write output")
@@ -98,7 +98,7 @@ const CodeInputLost = "input_forgotten"
 // signal interrupts the client. It is not forwarded, because it could reach the command after an unknown
 // delay.
 var (
-	ErrInterrupted = errors.New("interrupted; the session goes on")
+	ErrInterrupted = errors.New("interrupted; the session is still running")
 	ErrNotBegun    = errors.New("interrupted; no command was started")
 	ErrUnknown     = errors.New("interrupted; the session may have started")
 )
@@ -363,7 +363,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 
 func (f *follower) connectionLost(id string, err error) error {
 	return fault.New(fault.Unreachable, "connection_lost", "lost the connection to session %s: %w", id, err).
-		WithHint("the session goes on; to see the rest of its output, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), id)
+		WithHint("the session is still running; to see the rest of its output, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), id)
 }
 
 // reopen reconnects to the session, retrying until the deadline. It notifies the user whenever the cause of

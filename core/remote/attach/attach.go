@@ -201,7 +201,7 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 	case errors.Is(cause, errHungUp):
 		return &command.Exit{Status: fault.Interrupted}
 	case OutputClosed(err):
-		agent.One.Notef("fleet: %s: the output pipe was closed; the session goes on", machine)
+		agent.One.Notef("fleet: %s: the output pipe was closed; the session is still running", machine)
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
 	case errors.Is(cause, errTerminal):
 		return cause
@@ -210,26 +210,26 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
 	case errors.Is(cause, agentclient.ErrDetached):
-		agent.One.Notef("\nfleet: %s\nto return: %s", cause, returnCommand(machine, streams))
+		agent.One.Notef("\nfleet: %s\nto reattach: %s", cause, returnCommand(machine, streams))
 		return nil
 	case cause != nil:
-		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").
-			WithHint("to return to the session, run: %s", returnCommand(machine, streams))
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session is still running").
+			WithHint("to reattach, run: %s", returnCommand(machine, streams))
 	}
 	if f := fault.Of(err); f.Code == agentclient.CodeInputLost {
-		return f.WithHint("the session goes on; to see its output, run: fleet attach %s %s", command.Quote(machine), *streams.Session)
+		return f.WithHint("the session is still running; to see its output, run: fleet attach %s %s", command.Quote(machine), *streams.Session)
 	}
 	return err
 }
 
 // ExplainExit returns the command's result after the session has ended.
 func ExplainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
-	const shutdown = "a shutdown or reboot of the machine has ended the session"
+	const shutdown = "the session was terminated by a shutdown or reboot"
 	switch {
 	case exit.Gone && exit.Shutdown:
-		return fault.New(fault.Failure, "session_gone", shutdown+"; the exit code is not known")
+		return fault.New(fault.Failure, "session_gone", shutdown+"; the exit code is unknown")
 	case exit.Gone:
-		return fault.New(fault.Failure, "session_gone", "the process that ran the session is gone; the exit code is not known")
+		return fault.New(fault.Failure, "session_gone", "the process that ran the session is gone; the exit code is unknown")
 	case exit.Shutdown:
 		exit.Error = shutdown
 		exit.Code = cmp.Or(exit.Code, wire.ExitCutOff) // as for an order, a script must not see a success
@@ -247,7 +247,7 @@ func ExplainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
 func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 	one := agent.One
 	machine := agent.Target.Name()
-	const noShell = "fleet starts the command without a shell; to use one:"
+	const noShell = "fleet runs the command without a shell; to use one:"
 	withShell := ""
 	if exit.Code == noProgram && len(one.Rest) == 1 && strings.ContainsAny(one.Rest[0], " \t\n|&;<>()$`*?~") {
 		withShell = "fleet exec " + command.Quote(machine) + " -- sh -c " + command.Quote(one.Rest[0])

@@ -27,7 +27,7 @@ func (named) Name() string { return "web-1" }
 
 func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 	for word, want := range map[string]string{
-		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet starts the command without a shell; to use one:\n      fleet exec web-1 -- sh -c 'ls | wc -l'\n",
+		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet runs the command without a shell; to use one:\n      fleet exec web-1 -- sh -c 'ls | wc -l'\n",
 		"lss":        "fleet: web-1: no such program\n",
 	} {
 		exit, said := execEndingWith(word, frame.ExitStatus{SessionExit: wire.SessionExit{Code: 127, Error: "no such program"}})

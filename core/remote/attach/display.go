@@ -103,7 +103,7 @@ type gaps struct {
 
 // lost implements agentclient.Attachment.Lost.
 func (g *gaps) lost(from, to int64) {
-	g.agent.One.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
+	g.agent.One.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 	if from > 0 || !g.streams.FromOldest {
 		g.missing.Add(to - from)
 	}
@@ -129,16 +129,16 @@ func (g *gaps) skipNote(size int64) string {
 	if meet.IsMeeting(g.agent.Target) {
 		machine = "--via-depot " + machine
 	}
-	return fmt.Sprintf("fleet: skipped %d bytes; to save all that is kept (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log", size, machine, *g.streams.Session)
+	return fmt.Sprintf("fleet: skipped %d bytes; to save all retained output (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log", size, machine, *g.streams.Session)
 }
 
 // check returns an error if a pipe or a file has not got all output.
 func (g *gaps) check(exit *frame.ExitStatus) error {
 	if missing := g.missing.Load(); missing > 0 && !exit.Gone {
 		if exit.Shutdown {
-			return fault.New(fault.Failure, "output_missing", "the output lacks %d bytes; a shutdown or reboot has ended the command", missing)
+			return fault.New(fault.Failure, "output_missing", "%d bytes of output are missing; the command was terminated by a shutdown or reboot", missing)
 		}
-		return fault.New(fault.Failure, "output_missing", "the output lacks %d bytes; the command has exited with %d", missing, exit.Code)
+		return fault.New(fault.Failure, "output_missing", "%d bytes of output are missing; the command exited with code %d", missing, exit.Code)
 	}
 	return nil
 }

@@ -155,7 +155,7 @@ func NoDestination(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
 	if p, err := c.Factory.Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
-		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
+		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
 		hint = phrase.PullHint + "\n" + hint
 	}

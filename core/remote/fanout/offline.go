@@ -64,7 +64,7 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 	}
 	c.Notef("fleet: %s, so fleet selects from this workstation's links and signed labels: %s", reason, phrase.Count(len(machines), "machine", "machines"))
 	if len(unlabeled) > 0 {
-		c.Notef("left out, because they have no signed labels: %s", Counted(unlabeled))
+		c.Notef("skipped machines without signed labels: %s", Counted(unlabeled))
 	}
 	return machines, nil
 }

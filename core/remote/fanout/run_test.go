@@ -279,7 +279,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 		{one, "a", ""}, {one, "-l env=prod", ""}, {one, "--all --parallel 3 --max-failed 1", ""}, {several, "a b --parallel 2", ""},
 		{several, "a --parallel 2", ""}, {gone, "a b", ""}, {gone, "--all --yes", ""}, {gone, "--all --dry-run", ""}, {gone, "a --yes", ""},
 		{wait, "--presence absent --lifecycle unknown --blocker disk_low --agent-version 1", ""},
-		{one, "", "MACHINE is missing"}, {one, "a -l x=y", "not both"}, {one, "a --all", "not both"}, {one, "--all -l x=y", "exclude each other"},
+		{one, "", "MACHINE is missing"}, {one, "a -l x=y", "not both"}, {one, "a --all", "not both"}, {one, "--all -l x=y", "cannot use --all with a selector"},
 		{one, "a[3-1]", "cannot expand"}, {one, "a,b/c", "not a machine ID, a name or a pattern"}, {one, "--except a", "MACHINE is missing"},
 		{one, "a,b -l k=v", "not both"}, {one, "--all --except a/b", "--except: "},
 		{one, "--all --parallel 0", "--parallel must be at least 1"}, {one, "--all --max-failed -1", "--max-failed at least 0"}, {one, "--all --parallel x", `--parallel: "x" is neither a whole number nor a percentage`},

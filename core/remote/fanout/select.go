@@ -133,14 +133,14 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
 	switch {
 	case sel.all && sel.filter != (wire.MachineFilter{}):
-		return nil, fault.Usagef("--all and selectors exclude each other")
+		return nil, fault.Usagef("cannot use --all with a selector")
 	case !sel.bySelector() && len(args) == 0:
 		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.Usage)
 	case sel.bySelector() && !sel.words.OnlyPatterns():
 		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
 	case s.Destructive && unnamed && !o.yes && !o.DryRun:
 		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").
-			WithHint("to list the selected machines: %s\nto go ahead: %s", c.Again(command.TypedFlag{Name: "dry-run"}), c.Again(command.TypedFlag{Name: "yes"}))
+			WithHint("to list the selected machines: %s\nto proceed: %s", c.Again(command.TypedFlag{Name: "dry-run"}), c.Again(command.TypedFlag{Name: "yes"}))
 	case sel.words.Input:
 		err = checkInputIsFree(c)
 	}
@@ -196,7 +196,7 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 		out = append(out, m)
 	}
 	if len(missing) > 0 {
-		c.Notef("left out, because there is no such machine: %s", Counted(missing))
+		c.Notef("skipped machines that do not exist: %s", Counted(missing))
 	}
 	slices.SortStableFunc(out, func(a, b lookup.Machine) int {
 		return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
@@ -233,7 +233,7 @@ func (s *Selection) adviseIgnoring(err error) error {
 		return err
 	}
 	f := fault.Of(err)
-	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n--ignore-missing skips the machines that are gone already"))
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n--ignore-missing skips machines that no longer exist"))
 }
 
 // listed returns the machines that the selector and the patterns match.
@@ -308,7 +308,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 			}
 			except = append(except, m.ID) // its link may have an older name
 		case !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(word, m.Name) }):
-			c.Notef("warning: --except %s leaves out no machine", command.Quote(word))
+			c.Notef("warning: --except %s matches no machine", command.Quote(word))
 		}
 	}
 	set := nameset.NewSet(except)
@@ -330,7 +330,7 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 	if len(left) == 0 || s.Quiet {
 		return machines
 	}
-	c.Notef("left out, because there is no link: %s", Counted(left))
+	c.Notef("skipped machines without a link: %s", Counted(left))
 	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); instead != "" && len(instead) < maxRepeat {
 		c.Notef("without SSH: %s", instead)
 	}

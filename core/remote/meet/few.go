@@ -71,7 +71,7 @@ func allowFew(ctx context.Context, c *factory.Call, machines []lookup.Machine) c
 		}
 	}
 	if len(awaited) > 0 {
-		c.Notef("fleet: asking %s to meet you at the depot; --reachable skips machines without a link", fanout.Counted(awaited))
+		c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.Counted(awaited))
 	}
 	return context.WithValue(ctx, allowedKey{}, allowed)
 }

@@ -138,7 +138,7 @@ func (m *meeter) openClient(c *factory.Call) error {
 	return nil
 }
 
-var errNotInMux = errors.New("the mux asks for no meeting")
+var errNotInMux = errors.New("the mux does not request relayed connections")
 
 // open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
 func (m *meeter) open(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
@@ -148,7 +148,7 @@ func (m *meeter) open(ctx context.Context, c *factory.Call, machine lookup.Machi
 			return t, err
 		}
 		t.Close()
-		c.Notef("fleet: SSH refuses your login at %s, so fleet meets %s at the depot", machine.Link.Host, machine.Label())
+		c.Notef("fleet: SSH refused your login at %s; connecting to %s through the depot instead", machine.Link.Host, machine.Label())
 	}
 	t, err := m.meetWithLogin(ctx, c, machine)
 	if err != nil {
@@ -256,7 +256,7 @@ func (m *meeter) failureOf(machine lookup.Machine) error {
 	if err := m.failed[machine.ID]; err != nil {
 		return err
 	}
-	return fmt.Errorf("cannot read the record of the meeting with %s", machine.Label())
+	return fmt.Errorf("cannot read the record of the relayed connection to %s", machine.Label())
 }
 
 // submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
@@ -289,9 +289,9 @@ func meetingDepot(c *factory.Call) (depot.Location, error) {
 	case err != nil:
 		return depot.Location{}, err
 	case chosen == nil:
-		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a meeting needs the built-in depot, and none is chosen").WithHint("fleet help depot")
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a relayed connection requires the built-in depot, but no depot is configured").WithHint("fleet help depot")
 	case chosen.Bucket != "":
-		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a bucket cannot hold a meeting; run depotd for meetings alone, and choose it with: fleet depot use URL --pin PIN --for-meetings")
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a bucket cannot relay connections; run depotd just for relaying, and select it with: fleet depot use URL --pin PIN --for-meetings")
 	}
 	return *chosen, nil
 }
@@ -312,7 +312,7 @@ func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine look
 	if machine.Link == nil {
 		asking = "no link to " + machine.Label() + "; asking it"
 	}
-	m.notef(c, "%s to meet you at the depot (its next check is in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
+	m.notef(c, "%s to connect through the depot (next check-in in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
 	return nil
 }
 
@@ -361,5 +361,5 @@ func suggestViaDepot(c *factory.Call, err error) error {
 	if chosen, _ := c.Factory.MeetingDepot(); chosen == nil {
 		return err
 	}
-	return f.WithHint("%s", strings.TrimSpace("to meet the machine at the depot, add --via-depot\n"+f.Hint))
+	return f.WithHint("%s", strings.TrimSpace("to connect through the depot, add --via-depot\n"+f.Hint))
 }
