@@ -31,6 +31,8 @@ packages_with_tests() {
 
 # source_digest covers every file of the checkout that git does not ignore, and the settings of the run.
 source_digest() {
+  # Without a repository, as in an unpacked archive, changes cannot be seen, so no two runs get the same digest.
+  git ls-files --error-unmatch go.mod >/dev/null 2>&1 || { echo "$$ $(date +%s)"; return; }
   {
     go env GOVERSION GOFLAGS GOOS GOARCH
     echo "$(id -u) $RAPID_SEED $flags"
