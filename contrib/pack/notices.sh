@@ -36,6 +36,7 @@ done
 
 # A directory between a package and the root of its module can have a license of its own.
 while IFS='|' read -r module root dir; do
+  [ -n "$root" ] || root=${dir%/vendor/"${module%@*}"*}/vendor/${module%@*} # go list names no directory for a vendored module
   while [ "${#dir}" -ge "${#root}" ]; do
     echo "$module|$root|$dir"
     dir=${dir%/*}
