@@ -186,7 +186,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 	}
 	select {
 	case e := <-ended:
-		if e.exit != 1 || !strings.Contains(e.words, "session "+s.ID+" has ended, so the forward ends too") {
+		if e.exit != 1 || !strings.Contains(e.words, "session "+s.ID+" exited, so forwarding stopped") {
 			t.Errorf("exit %d: %s", e.exit, e.words)
 		}
 	case <-time.After(time.Minute):
