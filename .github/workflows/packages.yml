@@ -25,6 +25,9 @@ jobs:
         env:
           FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
           DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
+      - name: keep only the native packages, so that the archives and their checksums come from one job
+        if: runner.arch != 'X64'
+        run: find dist -type f ! -name '*.deb' ! -name '*.rpm' -delete
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ runner.arch }}

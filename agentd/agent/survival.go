@@ -22,7 +22,7 @@ const reprobeWithin = 5 * time.Second
 // logoutWarning returns a warning if sessions stop at the account's last logout, or "".
 func (a *Agent) logoutWarning(ctx context.Context) string {
 	// Without lingering, the agent has often just started with this login. The user may also have just run the remedy.
-	if a.logoutBlocker() != nil || a.mayLackLingering() {
+	if mayBeFixed := a.logoutBlocker() != nil && a.lingers(); mayBeFixed || a.mayLackLingering() {
 		ctx, cancel := context.WithTimeout(ctx, reprobeWithin)
 		defer cancel()
 		a.probeNow(ctx) // after a failure, the previous result counts
@@ -46,8 +46,12 @@ func (a *Agent) mayLackLingering() bool {
 	if probed || a.record.Scope != agentpath.User || !slices.Contains(a.record.Needs, needLinger) {
 		return false
 	}
+	return !a.lingers()
+}
+
+func (a *Agent) lingers() bool {
 	_, err := os.Stat(filepath.Join("/var/lib/systemd/linger", a.record.Account))
-	return err != nil
+	return err == nil
 }
 
 // recordUnattendedStart notes that this boot started the agent without a user's help. Call it before countBoot.

@@ -26,7 +26,7 @@ agent_dir=${DEMO_HOME:-$HOME}/.local/share/fleet-agent
 export HOME=$dir/home XDG_STATE_HOME=$dir/state XDG_CONFIG_HOME=$dir/config XDG_DATA_HOME=$dir/data PATH=$bin:$PATH
 unset XDG_RUNTIME_DIR SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE FLEET_ARTIFACT_DIR FLEET_NO_MUX FLEET_NO_INPUT
 mkdir -m 700 "$HOME" "$XDG_STATE_HOME"
-plane_pid='' depot_pid='' lab_up='' loop_pid='' installed=''
+plane_pid='' depot_pid='' lab_up='' loop_pid='' installed='' restore_linger=''
 
 say() { printf '\n# %s\n' "$*"; }
 run() { # prints a command so that it can be pasted into a shell, and runs it
@@ -63,6 +63,9 @@ cleanup() {
   if [ $status != 0 ] && [ -n "$installed" ]; then describe_failure >&2 || true; fi
   if [ -n "$installed" ]; then "$bin/fleet" uninstall box --yes --accept-lost-work >/dev/null 2>&1 || echo "demo: an agent may be left in $installed" >&2; fi
   "$bin/fleet" mux stop >/dev/null 2>&1 || true
+  if [ -n "$restore_linger" ] && [ -e "$restore_linger" ]; then
+    loginctl --no-ask-password disable-linger 2>/dev/null || echo "demo: lingering is still enabled; to undo that: sudo loginctl disable-linger $user" >&2
+  fi
   end "$plane_pid"
   end "$depot_pid"
   if [ -n "$lab_up" ]; then "$tools/lab" down "$lab_up" >/dev/null || true; fi
@@ -110,6 +113,8 @@ else
   wait_for "the start of sshd" test -s "$dir/loop"
   read -r user port key hostkey <"$dir/loop"
   listen=127.0.0.1 host=$user@127.0.0.1:$port
+  # The install may enable lingering, and an uninstall leaves it on.
+  if [ -z "${DEMO_HOME:-}" ] && [ ! -e "/var/lib/systemd/linger/$user" ]; then restore_linger=/var/lib/systemd/linger/$user; fi
 fi
 fp=$(ssh-keygen -lf <(printf '%s\n' "$hostkey") | cut -d' ' -f2)
 listen_port=${DEMO_PORT:-8443}
