@@ -89,7 +89,7 @@ func pacingWords(p wire.Pacing) string {
 func machineWords(b wire.Batch) string {
 	text := fmt.Sprintf("%d: %d ok, %d failed", b.Counts.All, b.Counts.Succeeded, b.Counts.Failed)
 	if missing := b.Size - b.Counts.All; missing > 0 {
-		text += fmt.Sprintf("; the plane lacks the orders for %d more", missing)
+		text += fmt.Sprintf("; the plane has no orders for %d more", missing)
 	}
 	return text
 }

@@ -61,7 +61,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 		}
 		result = "kept " + r.Name
 		if slices.ContainsFunc(steps, release.Step.HasFailed) {
-			result += ", but some machines lack their orders; to try again: fleet release sync"
+			result += ", but orders could not be queued for some machines; to try again: fleet release sync"
 		}
 	}
 	if c.WantsJSON() {

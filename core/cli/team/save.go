@@ -43,7 +43,7 @@ workstations.`,
 
 func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all && opts.discard {
-		return fault.Usagef("--all and --discard exclude each other")
+		return fault.Usagef("cannot use --all with --discard")
 	}
 	p, err := teamautosave.Plane(c)
 	if err != nil {
