@@ -46,7 +46,8 @@ mkfifo shown; echo 'echo $((6*7))' | fleet attach -i box keys >shown 2>/dev/null
 sed -n '/42/q' shown; kill $client 2>/dev/null || true; wait $client || true
 echo 'cp first second' | fleet attach --detach box keys`, "")
 	b.awaitFile("second", "keys truecolor\n")
-	b.must("fleet", "kill", "box", "keys")
+	b.shell("echo exit | fleet attach --detach box keys", "")
+	b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "keys" && s.Exit != nil })
 	b.fails(127, "no-such-program", "exec", "--detach", "box", "--", "no-such-program")
 }
 
@@ -77,4 +78,5 @@ func (b devBox) discardsBlindKeys() {
 	b.ssh.Refuse(false)
 	window.shows("Push 2?")
 	window.answers("never", "answer 2 is [never]")
+	window.ends("")
 }
