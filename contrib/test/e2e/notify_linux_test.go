@@ -82,7 +82,7 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 	w.must("fleet", "kill", "box", "confidential")
 	w.sh(h, "root", "chmod -x /usr/bin/webhook.sh")
 	w.must("fleet", "drain", "box")
-	w.nothing(h, "root", "planed status --data /var/lib/fleet | grep -q 'has failed: .*webhook.sh' || echo the status shows no failure")
+	w.nothing(h, "root", "planed status --data /var/lib/fleet | grep -q 'program failed: .*webhook.sh' || echo the status shows no failure")
 	w.sh(h, "root", "chmod +x /usr/bin/webhook.sh")
 	hear("machine.blocked", "box is blocked: draining")
 	w.must("fleet", "stop", "box")
