@@ -105,7 +105,7 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 		"over after a lost answer":      {[]func() (wire.EnrollPollAnswer, error){waits, lost, over}, "was refused or has expired", fault.NeedPerson},
 		"nobody approves":               {[]func() (wire.EnrollPollAnswer, error){waits}, "in time", fault.NeedPerson},
 		"the plane never answers":       {[]func() (wire.EnrollPollAnswer, error){lost}, "in time", fault.NeedPerson},
-		"an approval without a machine": {[]func() (wire.EnrollPollAnswer, error){func() (wire.EnrollPollAnswer, error) { return wire.EnrollPollAnswer{Status: wire.EnrollApproved}, nil }}, "did not name the machine", fault.Failure},
+		"an approval without a machine": {[]func() (wire.EnrollPollAnswer, error){func() (wire.EnrollPollAnswer, error) { return wire.EnrollPollAnswer{Status: wire.EnrollApproved}, nil }}, "did not return a valid machine", fault.Failure},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
@@ -117,7 +117,7 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 				t.Errorf("%s: %s", name, d)
 			}
 			lostOne := strings.Contains(name, "lost")
-			if strings.Contains(fault.Of(err).Hint, "lost on the way") != lostOne {
+			if strings.Contains(fault.Of(err).Hint, "a response from the plane was lost") != lostOne {
 				t.Errorf("%s: %s", name, fault.Of(err).Hint)
 			}
 		})

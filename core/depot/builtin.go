@@ -64,7 +64,7 @@ func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, er
 		return Room{}, err
 	}
 	if valid, _ := regexp.Match(tokenPattern, room); !valid {
-		return Room{}, errors.New("the answer of the depot is not a room")
+		return Room{}, errors.New("the depot returned an invalid storage reservation")
 	}
 	return Room{secret.Of(string(room))}, nil
 }

@@ -32,7 +32,7 @@ type ShelfPage struct {
 func ShelfSlot(id string) string { return "shelf " + id }
 
 // ErrNoShelf means that the built-in depot does not know PathShelves.
-var ErrNoShelf = errors.New("depotd is too old to keep releases and records of batches; update the package fleet-plane on its host")
+var ErrNoShelf = errors.New("depotd is too old to store releases and batch records; update the fleet-plane package on its host")
 
 // Shelf implements Storage.
 func (b BuiltIn) Shelf(team string) Shelf {

@@ -43,7 +43,7 @@ func ParsePin(s string) (string, error) {
 	digits, found := strings.CutPrefix(s, "sha256:")
 	digest, err := secret.ParseDigest(digits)
 	if !found || err != nil {
-		return "", errors.New("a pin is sha256: and 64 hexadecimal digits")
+		return "", errors.New("a pin must be sha256: followed by 64 hexadecimal digits")
 	}
 	return "sha256:" + digest.Hex(), nil
 }
@@ -53,7 +53,7 @@ func ParseURL(s string) (string, error) {
 	s = strings.TrimSuffix(s, "/")
 	u, err := url.Parse(s)
 	if err != nil || u.Hostname() == "" || s != "https://"+u.Host {
-		return "", errors.New("the URL of a depot is https://HOST or https://HOST:PORT")
+		return "", errors.New("the depot URL must be https://HOST or https://HOST:PORT")
 	}
 	return s, nil
 }
@@ -65,10 +65,10 @@ const (
 
 // Errors that a Client returns.
 var (
-	ErrMissing     = errors.New("the depot does not have it")
+	ErrMissing     = errors.New("not found in the depot")
 	ErrUnreachable = errors.New("cannot reach the depot")
 	ErrPin         = errors.New("its certificate does not match the pin")
-	ErrSilent      = errors.New("no answer in time")
+	ErrSilent      = errors.New("timed out waiting for a response")
 )
 
 // Kinds of ErrUnreachable.
@@ -93,7 +93,7 @@ type Refusal struct {
 }
 
 func (r *Refusal) Error() string {
-	return fmt.Sprintf("the depot refuses: %s (status %d)", r.Text, r.Status)
+	return fmt.Sprintf("the depot refused the request: %s (status %d)", r.Text, r.Status)
 }
 
 // Route says how a computer or a machine reaches a depot.
@@ -174,7 +174,7 @@ func (r request) size() (n int64) {
 func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) {
 	prepared, err := http.NewRequestWithContext(ctx, r.method, c.url+r.path, nil)
 	if err != nil || !strings.HasPrefix(r.path, "/") || prepared.URL.Scheme != "https" {
-		return nil, errors.New("the URL of the depot is not valid")
+		return nil, errors.New("invalid depot URL")
 	}
 	maps.Copy(prepared.Header, r.header)
 	prepared.ContentLength = r.size()

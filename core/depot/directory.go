@@ -76,7 +76,7 @@ type DirectoryPage struct {
 }
 
 // ErrNoDirectories means that the built-in depot does not know PathDirectories.
-var ErrNoDirectories = errors.New("depotd is too old to keep a team's directory; update the package fleet-plane on its host")
+var ErrNoDirectories = errors.New("depotd is too old to store a team directory; update the fleet-plane package on its host")
 
 // ReadDirectory returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
 func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
@@ -87,7 +87,7 @@ func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (p
 	case missing(err):
 		return page, ErrNoDirectories
 	case err == nil && json.Unmarshal(text, &page) != nil:
-		return page, errors.New("the answer of the depot is not a page of a directory")
+		return page, errors.New("the depot returned an invalid team directory page")
 	}
 	return page, err
 }
@@ -113,7 +113,7 @@ func (b BuiltIn) UseUpInvitation(ctx context.Context, name string) error {
 const PathOwnTeams = "/v1/own-teams"
 
 // ErrNoOwnTeams means that the built-in depot does not know PathOwnTeams.
-var ErrNoOwnTeams = errors.New("depotd is too old to find your team; update the package fleet-plane on its host")
+var ErrNoOwnTeams = errors.New("depotd is too old to look up your team; update the fleet-plane package on its host")
 
 // OwnTeams asks PathOwnTeams. "sign" is as in Pass. The caller must validate the IDs.
 func (b BuiltIn) OwnTeams(ctx context.Context, sign func(message []byte) ([]byte, error)) ([]string, error) {

@@ -13,7 +13,7 @@ import (
 )
 
 // TextArriving is the text with which the built-in depot refuses an object whose upload makes progress.
-const TextArriving = "the object is still arriving"
+const TextArriving = "the object is still being uploaded"
 
 // ErrArriving is the kind of ErrMissing for an object whose upload makes progress.
 var ErrArriving = fmt.Errorf("%w yet", ErrMissing)

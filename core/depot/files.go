@@ -28,7 +28,7 @@ const (
 )
 
 // ErrWrongFiles means that an object does not have the hash that the order names.
-var ErrWrongFiles = errors.New("the depot has returned something that was not uploaded for this order")
+var ErrWrongFiles = errors.New("the depot returned data that was not uploaded for this order")
 
 func filesSlot(f *wire.OrderFiles) Slot { return SlotOf(f.Secret, "", "", time.Time{}) }
 

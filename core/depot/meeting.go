@@ -41,7 +41,7 @@ const (
 func MeetingSlot(place string, p Party) string { return "meeting " + place + " " + string(p) }
 
 // ErrNoMeetings means that the depot is older than meetings.
-var ErrNoMeetings = errors.New("the depot is too old for meetings")
+var ErrNoMeetings = errors.New("the depot is too old to support relayed connections")
 
 // MeetingRoom is the right to open meeting places.
 type MeetingRoom struct {
@@ -111,7 +111,7 @@ func (c *Client) arrive(ctx context.Context, place string, as Party, token secre
 }
 
 // ErrNobodyCame means that the depot or the network has ended the wait at a meeting place.
-var ErrNobodyCame = errors.New("the other side has not come to the depot")
+var ErrNobodyCame = errors.New("the other end did not connect to the depot")
 
 // Join waits for the other party, and returns the stream to it. The context limits only the wait. Nothing on the stream
 // is authenticated, so the caller must not trust it.

@@ -131,9 +131,9 @@ func recipientsOf(readers []string) ([]age.Recipient, error) {
 
 // Errors that Object.Open returns.
 var (
-	ErrForged    = errors.New("the depot has returned something that the machine did not write for this order")
-	ErrNotReader = errors.New("it is encrypted for another computer")
-	errDamaged   = errors.New("the machine has written an object that fleet cannot read")
+	ErrForged    = errors.New("the depot returned data that the machine did not write for this order")
+	ErrNotReader = errors.New("it is encrypted for another workstation")
+	errDamaged   = errors.New("the machine wrote an object that fleet cannot read")
 )
 
 // Authentic reports whether the bytes were sealed for this object.

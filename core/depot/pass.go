@@ -101,7 +101,7 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 		return err
 	}
 	if valid, _ := regexp.Match(tokenPattern, token); !valid {
-		return errors.New("the answer of the depot is not a pass")
+		return errors.New("the depot returned an invalid read pass")
 	}
 	p.Token = secret.Of(string(token))
 	return p.Keep(p.Token)

@@ -33,7 +33,7 @@ func (w *Writer) putPresigned(ctx context.Context, o Object, data []byte) error 
 	signatures := puts.Signatures[o.Stream]
 	end := (o.Number + 1) * sha256.Size
 	if end > len(signatures) {
-		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used all of its room"}
+		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used up its reserved storage"}
 	}
 	objectURL := puts.Path + o.Name() + "?" + puts.Query + "&" + SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
 	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: objectURL, body: [][]byte{data}})

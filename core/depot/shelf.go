@@ -56,7 +56,7 @@ const (
 )
 
 // ErrOtherDepot means that a shelf has got the room of another kind of depot.
-var ErrOtherDepot = errors.New("the room belongs to another depot")
+var ErrOtherDepot = errors.New("the storage reservation belongs to another depot")
 
 // ShelfID returns what stands for a team's identity in a depot: 64 hexadecimal digits.
 func ShelfID(team string) string { return derive(team, "shelf") }
@@ -70,7 +70,7 @@ func CheckShelfName(name string) error {
 		valid = valid && e != "" && e[0] != '.' && strings.Trim(e, "abcdefghijklmnopqrstuvwxyz0123456789._-") == ""
 	}
 	if !valid {
-		return fmt.Errorf("%.80q is not a name for the depot's shelf", name)
+		return fmt.Errorf("%.80q is not a valid name for an object in the depot", name)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func AppendPage(items, page []ShelfItem, prefix string) ([]ShelfItem, error) {
 }
 
 // ErrListing means that a depot's answer is not the listing that was asked for.
-var ErrListing = errors.New("the answer of the depot is not a listing of the shelf")
+var ErrListing = errors.New("the depot returned an invalid object listing")
 
 // Seal encrypts data for the readers, which are public age keys. It does not say who has sealed them.
 func Seal(readers []string, data []byte) ([]byte, error) {
@@ -121,7 +121,7 @@ func Seal(readers []string, data []byte) ([]byte, error) {
 }
 
 // ErrNotSealed means that bytes are not what Seal has returned.
-var ErrNotSealed = errors.New("the depot has returned a damaged object")
+var ErrNotSealed = errors.New("the depot returned a corrupt object")
 
 // Open decrypts the result of Seal. Its errors are ErrNotReader and ErrNotSealed.
 func (k *Key) Open(sealed []byte) ([]byte, error) {

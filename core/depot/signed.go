@@ -15,7 +15,7 @@ import (
 const signatureType = "fleet-machine-signature"
 
 // ErrUnsigned means that an object lacks the signature of its machine's recorded key.
-var ErrUnsigned = errors.New("the depot has something that the machine has not signed: it is forged, or the agent was rolled back")
+var ErrUnsigned = errors.New("the depot returned data that the machine did not sign: either it is forged, or the agent was rolled back")
 
 // Signer signs the objects of a machine. With a nil Key, they stay unsigned.
 type Signer struct {

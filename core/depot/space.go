@@ -20,7 +20,7 @@ const (
 )
 
 // ErrTooOld means that the built-in depot does not know PathUsage and PathSlots.
-var ErrTooOld = errors.New("depotd is too old to free files or to say how full it is; update the package fleet-plane on its host")
+var ErrTooOld = errors.New("depotd is too old to delete files or report its usage; update the fleet-plane package on its host")
 
 // Usage says how full the built-in depot is.
 type Usage struct {
@@ -60,7 +60,7 @@ func (s Space) isInvalid() bool { return s.LimitBytes <= 0 || s.UsedBytes < 0 }
 func (b BuiltIn) Usage(ctx context.Context, team string) (u Usage, err error) {
 	text, err := b.manage(ctx, request{method: http.MethodGet, path: PathUsage + "?team=" + url.QueryEscape(team), limit: 1 << 20})
 	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.Shares, Share.isInvalid)) {
-		err = errors.New("the answer of the depot does not say how full it is")
+		err = errors.New("the depot's response does not include its usage")
 	}
 	return u, err
 }

@@ -32,7 +32,7 @@ const (
 	longestSilence = 100 * time.Minute
 )
 
-var errCannotContinue = errors.New("the depot cannot continue uploads")
+var errCannotContinue = errors.New("the depot cannot resume uploads")
 
 // putRest sends what the built-in depot lacks of an object, and goes on for as long as each attempt makes progress.
 // "mac" is the value of HeaderUpload.
@@ -93,7 +93,7 @@ func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offse
 	}
 	offset, err = strconv.Atoi(string(text))
 	if err != nil || offset < 0 || offset > size {
-		return 0, false, fmt.Errorf("the depot has answered with the invalid offset %.20q", text)
+		return 0, false, fmt.Errorf("the depot returned an invalid offset: %.20q", text)
 	}
 	return offset, false, nil
 }

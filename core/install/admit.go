@@ -66,7 +66,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		return false, "", op.inst.CredentialLost()
 	}
 	if op.inst.Found.Exposed {
-		return false, "", fault.New(fault.Refused, "credential_exposed", "the agent refuses %s/credential, because its mode gives other accounts access", op.inst.Dirs.Data).
+		return false, "", fault.New(fault.Refused, "credential_exposed", "the agent cannot use %s/credential because other accounts can access the file", op.inst.Dirs.Data).
 			WithHint("run this on the machine, and install again: %s", hostshell.CommandLine([]string{"chmod", "-R", "go-rwx", op.inst.Dirs.Data}))
 	}
 	return true, a.Machine + " (already admitted)", op.refuseClone(ctx)
@@ -80,7 +80,7 @@ func ExplainToken(ctx context.Context, whoami func(context.Context) (wire.Whoami
 	if me, unknown := whoami(ctx); unknown != nil || me.Kind != "token" {
 		return err
 	}
-	return fault.Of(err).WithHint(`a script logs in with a key of its own; see "Install unattended" in fleet help install`)
+	return fault.Of(err).WithHint(`scripts log in with their own key; see "Install unattended" in fleet help install`)
 }
 
 // mayLeave returns an error if the machine belongs to another plane, unless the person asks to move it
@@ -100,7 +100,7 @@ func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
 	if op.env.Agree == nil {
 		return nil
 	}
-	yes, err := op.env.Agree(ctx, state+".", "That plane will lose the machine. The machine keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
+	yes, err := op.env.Agree(ctx, state+".", "The machine will be removed from that plane. It keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
 	if err == nil && !yes {
 		return refusal
 	}
@@ -132,12 +132,12 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 		}
 		if err == nil || steps.UnknownAtPlane(err) {
 			if f.Code == "service_failed" {
-				return steps.AddHint(cause, "the service stays on the machine; to remove it, run: "+op.inst.UninstallCommand(op.inst.Scope, ""))
+				return steps.AddHint(cause, "the service is still installed on the machine; to remove it, run: "+op.inst.UninstallCommand(op.inst.Scope, ""))
 			}
 			return cause
 		}
 	}
-	return steps.AddHint(cause, "the plane keeps the machine record so that you can retry the install; to give up, run: fleet delete "+id)
+	return steps.AddHint(cause, "the plane keeps the machine record so that you can retry the install; to abandon it, run: fleet delete "+id)
 }
 
 // withReturnHint adds a hint that explains how to return to the old plane. It does so only if a move between

@@ -14,10 +14,10 @@ import (
 // WhyKept says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
 func WhyKept(has, offered artifact.Contents) string {
 	if artifact.Newer(has.Version, offered.Version) {
-		return fmt.Sprintf("keeps the agent %s, because this computer has the older %s", has, offered.Version)
+		return fmt.Sprintf("keeping agent %s because this workstation only has the older %s", has, offered.Version)
 	}
 	if err := has.CheckKept(offered, "", artifact.Losses{}); err != nil {
-		return fmt.Sprintf("keeps the agent %s, because otherwise %s", has.Version, fault.Of(err).Msg)
+		return fmt.Sprintf("keeping agent %s because otherwise %s", has.Version, fault.Of(err).Msg)
 	}
 	return ""
 }
@@ -56,9 +56,9 @@ func (op *installer) keepOrReplace(ctx context.Context, current steps.Stored) (_
 		}
 		if err := current.CheckKept(recipe.Contents, "", artifact.Losses{}); err != nil {
 			return nil, "", fault.New(fault.Refused, artifact.CodePluginKept, "cannot replace the damaged agent: %s", fault.Of(err).Msg).
-				WithHint("install the machine's plugins on this computer first (fleet help plugin install)")
+				WithHint("first install the machine's plugins on this workstation (fleet help plugin install)")
 		}
-		note = fmt.Sprintf("replaces the damaged agent %s with the older %s", current.Version, recipe.Version)
+		note = fmt.Sprintf("replacing the damaged agent %s with the older %s", current.Version, recipe.Version)
 	}
 	art, err := artifactFor(ctx, inst, current.ID, recipe)
 	return art, note, err

@@ -106,7 +106,7 @@ func choose(all []installed, l sshlink.Link) (string, error) {
 			}
 		}
 		return "", fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination %s", what).
-			WithHint("to set the right destination, run: fleet host link %s HOST", l.Machine)
+			WithHint("to set the correct destination, run: fleet host link %s HOST", l.Machine)
 	}
 	return scope, nil
 }

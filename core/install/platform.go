@@ -36,11 +36,11 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 		}
 	}
 	if !f.Tools["sha256sum"] && !f.Tools["shasum"] && !f.Tools["openssl"] {
-		return refuse("missing_tool", "install coreutils or openssl on the machine", "the machine has neither sha256sum, shasum nor openssl")
+		return refuse("missing_tool", "install coreutils or openssl on the machine", "the machine needs sha256sum, shasum or openssl, but none is installed")
 	}
 	if scope == agentpath.System {
 		if f.UID != 0 && !f.Sudo {
-			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password; --sudo installs root's agent, and can ask for a password", "--scope system requires root, but %s is not root on the machine", f.User)
+			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password; or use --sudo, which installs the agent as root and can prompt for a password", "--scope system requires root, but %s is not root on the machine", f.User)
 		}
 		return checkSystemDisk(f)
 	}
@@ -56,7 +56,7 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	case f.ReadOnly:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
 	case f.NoExec:
-		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory in which programs can run", "programs cannot run in %s (noexec)", what)
+		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory that is not mounted noexec", "programs cannot run in %s (noexec)", what)
 	}
 	return nil
 }

@@ -52,11 +52,11 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 	stalls := 0
 	for n := 2; err != nil && ctx.Err() == nil && !c.CheckAlive(aliveWithin); n++ {
 		if stalls == maxStalls {
-			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress in %d attempts, each on a new connection: %w", maxStalls, err)
+			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}
-		c.env.Notice("upload: the connection was lost; connecting again")
+		c.env.Notice("upload: connection lost; reconnecting")
 		if holder, err = c.reconnect(ctx, data, holder); err != nil {
-			return "", fmt.Errorf("cannot continue the upload after a lost connection: %w", err)
+			return "", fmt.Errorf("cannot resume the upload after the connection was lost: %w", err)
 		}
 		var kept int64
 		kept, err = c.completeUpload(ctx, to, f)

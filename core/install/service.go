@@ -64,7 +64,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		if err := op.linkStopped(ctx); err != nil {
 			op.env.Notef("cannot record the SSH destination of the stopped machine: %v", err)
 		}
-		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a person stopped it, and an install does not start it again").
+		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a user stopped it, and installing does not restart a stopped agent").
 			WithHint("fleet start %s", inst.Machine)
 	}
 	running := reg.Before.State == sdk.StateRunning

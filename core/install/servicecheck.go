@@ -59,7 +59,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote,
 	}
 	why, dir, _ := strings.Cut(string(r.Stdout), " ")
 	refuse := func(cause, remedy string) error {
-		return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service: %s %s", dir, cause).
+		return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s %s", dir, cause).
 			WithHint("use --scope system, or %s", remedy)
 	}
 	switch why {

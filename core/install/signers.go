@@ -79,7 +79,7 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 	if res.Exit == fault.Refused && op.hasRecorded(ctx, list) { // only a former key in authorized_keys is left
 		return strings.TrimPrefix(note+"; warning: "+failure.Msg, "; "), nil
 	}
-	return "", fmt.Errorf("cannot give the machine the team's list: %w", failure)
+	return "", fmt.Errorf("cannot send the team's member list to the machine: %w", failure)
 }
 
 // hasRecorded reports whether the machine has accepted the list.
@@ -93,7 +93,7 @@ func (op *installer) hasRecorded(ctx context.Context, list signerfile.TeamList) 
 func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
 	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.Key == op.env.PersonKey }) {
-		return "your key keeps its narrowed rights; fleet signers add gives it all rights", nil
+		return "your key keeps its limits; to give it full access, use fleet signers add", nil
 	}
 	return "", op.writeSignerFile(ctx, agentpath.SignersFile, own)
 }
@@ -107,7 +107,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	})
 	var notes []string
 	if len(dropped) > 0 {
-		notes = append(notes, "removed the signers that are not in the list: "+signerfile.Names(dropped))
+		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.Names(dropped))
 	}
 	full := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerFull))
 	ordersOnly := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerOrdersOnly))
@@ -122,7 +122,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 		return "", err
 	}
 	if res.Exit == fault.Usage && len(limited) > 0 {
-		notes = append(notes, "this agent is too old for limited keys, and refuses their orders until it is updated")
+		notes = append(notes, "this agent is too old to support limited keys, and rejects their orders until it is updated")
 	}
 	return strings.Join(notes, "; "), nil
 }
@@ -190,7 +190,7 @@ func newSigners(have []byte, own string, admits bool) (keys []byte, note string)
 		whose = err.Error()
 	}
 	if admits {
-		return keys, fmt.Sprintf("your key replaces the signers of the former owner (%s)", whose)
+		return keys, fmt.Sprintf("your key replaces the previous owner's signers (%s)", whose)
 	}
-	return nil, fmt.Sprintf("your key is not among the machine's signers (%s); to replace the signers, install with --signers FILE", whose)
+	return nil, fmt.Sprintf("your key is not one of the machine's signers (%s); to replace the signers, install with --signers FILE", whose)
 }

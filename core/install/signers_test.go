@@ -81,9 +81,9 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		{"machine without signers", "# none\n", false, own + "\n", ""},
 		{"team", other + "\n" + own + " me\n", true, other + "\n" + own + " me\n", ""},
 		{"large team", long + own + "\n", true, long + own + "\n", ""},
-		{"new owner", other + "\n", true, own + "\n", "your key replaces the signers of the former owner (" + fingerprint + ")"},
-		{"admitted machine of somebody else", other + "\n", false, other + "\n", "your key is not among the machine's signers (" + fingerprint + "); to replace the signers, install with --signers FILE"},
-		{"damaged list", "ssh-ed25519 A", true, own + "\n", "your key replaces the signers of the former owner (line 1 is not a public key)"},
+		{"new owner", other + "\n", true, own + "\n", "your key replaces the previous owner's signers (" + fingerprint + ")"},
+		{"admitted machine of somebody else", other + "\n", false, other + "\n", "your key is not one of the machine's signers (" + fingerprint + "); to replace the signers, install with --signers FILE"},
+		{"damaged list", "ssh-ed25519 A", true, own + "\n", "your key replaces the previous owner's signers (line 1 is not a public key)"},
 	} {
 		os.Remove(file)
 		if err := os.WriteFile(ordersOnly, []byte(other), 0o600); err != nil {

@@ -66,7 +66,7 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 			return err
 		}
 		if disk.ReadOnly {
-			return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service: %s is read-only", disk.Base).
+			return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s is read-only", disk.Base).
 				WithHint(ownAccountHint)
 		}
 	}

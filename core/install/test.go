@@ -180,7 +180,7 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 	if f.GOOS == "" {
 		return nil, f.Supported()
 	}
-	t.add("shell", wire.StepOK, begin, path.Base(f.Shell)+", a script takes "+f.RoundTrip.Round(time.Millisecond).String(), "")
+	t.add("shell", wire.StepOK, begin, path.Base(f.Shell)+", script round trip "+f.RoundTrip.Round(time.Millisecond).String(), "")
 	if off := f.ClockOffset; off > f.RoundTrip+2*time.Second || -off > f.RoundTrip+2*time.Second {
 		t.add("clock", wire.StepWarn, begin, fmt.Sprintf("the machine's clock is off by about %s", off.Round(time.Second)), "set the clock, or run an NTP client on the machine")
 	}
@@ -257,7 +257,7 @@ func (t *tester) linger(ctx context.Context, m osservice.Manager, h *hostshell.R
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:
-		t.add("linger", wire.StepWarn, begin, "cannot check whether linger is on: "+err.Error(), "")
+		t.add("linger", wire.StepWarn, begin, "cannot check whether lingering is enabled: "+err.Error(), "")
 	case l.Enabled:
 		t.add("linger", wire.StepOK, begin, "on", "")
 	default:
@@ -277,7 +277,7 @@ func (t *tester) probes(ctx context.Context, h *hostshell.Remote, run ProbeRunne
 			n++
 			detail := f.Detail
 			if f.Severity != sdk.SeverityWarn { // a blocker is shown as a warning too, because the install would succeed
-				detail += "; until this is fixed, the machine accepts no work"
+				detail += "; the machine will not accept work until this is fixed"
 			}
 			t.add(f.Code, wire.StepWarn, begin, detail, fault.SuggestedBy("the probe "+probe, f.Remedy))
 		}

@@ -110,19 +110,19 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 	case err != nil:
 		return err
 	case op.orphanAt != "" && Running(row):
-		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: the agent's files at %s are gone, but the plane has recently heard from %s", op.orphanAt, row.Name).
+		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanAt, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
 				command.Quote(op.link.UninstallAtHost()...), row.ID)
 	case missing != nil && Running(row):
-		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but the plane has recently heard from %s", missing, row.Name).
-			WithHint("to set the right destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)
+		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but %s checked in with the plane recently", missing, row.Name).
+			WithHint("to set the correct destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)
 	}
 	me, err := op.env.Whoami(ctx)
 	if err == nil && me.Kind == "token" {
 		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: an automation token cannot delete a machine")
 	}
 	if err == nil && me.Role == wire.RoleMember && me.Name != row.Owner {
-		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: the machine belongs to another person").
+		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: the machine belongs to another user").
 			WithHint("ask %s, an operator or an owner of the plane", row.Owner)
 	}
 	return err

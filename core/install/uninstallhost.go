@@ -95,7 +95,7 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	if other := op.was.Machine; op.onlyID != "" && other != "" && other != op.onlyID {
-		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed, because the host now has the agent of %s, not that of %s", other, op.onlyID)
+		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", other, op.onlyID)
 	}
 	op.stays = op.whyRecordStays(ctx, op.was)
 	return false, op.inst.Dirs.Data, nil
@@ -107,7 +107,7 @@ func (op *hostUninstaller) work(ctx context.Context) (bool, string, error) {
 	}
 	err := op.inst.RequireNoWork(ctx, op.was.Machine, "")
 	if steps.HasCode(err, "work_left") {
-		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; --accept-lost-work uninstalls anyway", op.inst.Dirs.Data)
+		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; to uninstall anyway, use --accept-lost-work", op.inst.Dirs.Data)
 	}
 	return false, "", err
 }
@@ -124,8 +124,8 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 	_, err := op.env.Plane.Delete(ctx, machine)
 	if err != nil && !steps.UnknownAtPlane(err) {
 		f := fault.Of(err)
-		op.undeleted = fault.New(f.Exit, f.Code, "the agent is removed, but the machine is not deleted at the plane: %w", err).WithHint("fleet delete %s", machine)
-		return true, "cannot delete " + machine + " at the plane: " + err.Error(), ctx.Err()
+		op.undeleted = fault.New(f.Exit, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).WithHint("fleet delete %s", machine)
+		return true, "cannot delete " + machine + " from the plane: " + err.Error(), ctx.Err()
 	}
 	linkErr := op.env.Links.Forget(ctx, machine)
 	if err != nil {
@@ -161,7 +161,7 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 	id, _, err := op.inst.AskAgent(ctx)
 	checks := err == nil && id.Row != nil && id.Row.Fresh
 	if row.CloneSuspected || Running(row) && !checks {
-		return "a copy of this machine seems to run on another host; if there is no such copy, run: fleet delete " + was.Machine
+		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.Machine
 	}
 	return ""
 }

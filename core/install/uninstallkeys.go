@@ -37,7 +37,7 @@ func (e *Env) settleKeys(ctx context.Context, p *steps.Progress, host *hostshell
 		switch {
 		case !e.RemoveKeys:
 			line := printable.Shell(append(again, "--ignore-missing", "--remove-keys")...)
-			return true, file + " keeps the keys of " + people + "; to remove them: " + line, nil
+			return true, file + " still contains the keys of " + people + "; to remove them: " + line, nil
 		case truncated:
 			return false, "", fmt.Errorf("%s is too long for fleet to edit", file)
 		case len(own) == 0:

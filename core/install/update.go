@@ -86,12 +86,12 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 	// Defer the update while the plane does not answer, because only a successful check can show that the new version
 	// works.
 	case !id.Row.Fresh:
-		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the plane does not answer the machine's checks")
+		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the machine cannot check in with the plane")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
 	case m.inst.Found.Skipped == steps.Unreadable:
-		return doc, fault.New(fault.Refused, "held", "cannot read a version from %s, the file that says which version automatic updates must skip",
-			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
+		return doc, fault.New(fault.Refused, "held", "cannot read %s, which records the version that automatic updates must skip",
+			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).WithHint("run fleet update %s to install version %s anyway", l.Machine, art.Manifest.Version)
 	}
 	if err := refuseSkipped(ctx, m.inst, l.Machine, art); err != nil {
 		return doc, err
@@ -116,7 +116,7 @@ func refuseSkipped(ctx context.Context, inst *steps.Installation, machine string
 		return err
 	}
 	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).
-		WithHint("fleet update %s installs it anyway", machine)
+		WithHint("to install it anyway, run: fleet update %s", machine)
 }
 
 // withSamePlugins returns the stock agent with exactly the plugins that the machine has.

@@ -55,7 +55,7 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 			continue
 		}
 		if newer := newerShadowed(found, f); newer != nil {
-			leftOut = append(leftOut, fmt.Sprintf("%s (version %s) hides the newer version %s in %s; to use that one, run: fleet plugin rm %s-%s",
+			leftOut = append(leftOut, fmt.Sprintf("%s (version %s) shadows the newer version %s in %s; to use the newer one, run: fleet plugin rm %s-%s",
 				f.Path, e.Description.Version, newer.Entry.Description.Version, filepath.Dir(newer.Path), f.Kind, f.Name))
 		}
 		b := Build{Path: f.Path, Entry: lock.Entry{File: e.File, SHA256: e.SHA256, Description: e.Description}}
@@ -65,9 +65,9 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 		}
 		switch {
 		case f.State == StateRefused:
-			leftOut = append(leftOut, fmt.Sprintf("machines do not get %s: %s", f.Path, f.Why))
+			leftOut = append(leftOut, fmt.Sprintf("%s will not be installed on machines: %s", f.Path, f.Why))
 		case b.Entry.SHA256 == "":
-			leftOut = append(leftOut, fmt.Sprintf("machines with %s do not get %s, because this computer has no build for them", platform, e.File))
+			leftOut = append(leftOut, fmt.Sprintf("machines with %s will not get %s, because this workstation has no build for them", platform, e.File))
 		default:
 			builds = append(builds, b)
 		}
@@ -157,8 +157,8 @@ func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, e
 	}
 	own, found := others[ownPlatform]
 	if !found {
-		return own, nil, fault.Usagef("%s is not for this computer, and neither are the other builds", paths[0]).
-			WithHint("add the build for %s, which fleet asks for the plugin's description", ownPlatform)
+		return own, nil, fault.Usagef("neither %s nor any of the other builds runs on this workstation", paths[0]).
+			WithHint("add the build for %s; fleet runs it to read the plugin's description", ownPlatform)
 	}
 	delete(others, ownPlatform)
 	return own, others, nil

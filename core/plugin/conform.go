@@ -184,7 +184,7 @@ func (c *Catalog) tryTransport(ctx context.Context, f Found, g Ground, add func(
 				t.Proxy = sdk.Proxy{Command: g.Relay(t.Hop.Host, t.Hop.Port), Environ: os.Environ(), Dir: "/"}
 			}
 		default:
-			add(conformance.Check{Name: "connecting with " + way, OK: true, Skipped: true, Detail: "this way to connect cannot be tested here"})
+			add(conformance.Check{Name: "connecting with " + way, OK: true, Skipped: true, Detail: "this connection method cannot be tested here"})
 			continue
 		}
 		if way != sdk.WayDirect {

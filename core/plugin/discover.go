@@ -214,7 +214,7 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 	// Check who can change the lock file. Its parent directories need no check, because runnable has covered them.
 	if f.Own {
 		if err := notOthers(filepath.Join(filepath.Dir(f.Path), lock.FileName)); err != nil {
-			return refuse(CodeNotTaken, err.Error(), "the lock file must belong to you or root, and must not be writable by anybody else")
+			return refuse(CodeNotTaken, err.Error(), "the lock file must be owned by you or root, and must not be writable by anyone else")
 		}
 	}
 	if f.Entry.File == "" {
@@ -248,7 +248,7 @@ func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
 }
 
 // hintOurs explains which files fleet accepts as plugins.
-const hintOurs = "the plugin and every directory above it must belong to you or root, and must not be writable by anybody else"
+const hintOurs = "the plugin and all its parent directories must be owned by you or root, and must not be writable by anyone else"
 
 // runnable returns an error if fleet must not run the file because of its type, mode or
 // owner.
@@ -360,7 +360,7 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 		if lockErr != nil && refused.Entry.File == "" {
 			why, hint = "a lock file cannot be read: "+lockErr.Error(), "repair or remove the lock file, then install the plugin again"
 		}
-		return Found{}, c.problem(refused.code, refused.Path, refused.Entry.Description.Version, "may not run: %s", why).WithHint("%s", hint)
+		return Found{}, c.problem(refused.code, refused.Path, refused.Entry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 	var dirs []string
 	for _, t := range tried {
@@ -369,7 +369,7 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 		}
 	}
 	return Found{}, fault.New(fault.Failure, CodeMissing, "fleet %s cannot find plugin %s in %s", c.version(), file, strings.Join(dirs, ", ")).
-		WithHint("fleet plugin ls shows every searched path")
+		WithHint("fleet plugin ls shows the paths that fleet searches")
 }
 
 // Named returns the names of the plugins of one kind. It omits plugins that fleet refuses to run.

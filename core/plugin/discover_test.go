@@ -81,7 +81,7 @@ func TestPluginThatOthersCanChangeIsRefused(t *testing.T) { // R40
 				t.Errorf("%+v", s)
 			}
 			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
-			clear(t, err, plugin.CodeNotTaken, path, "may not run")
+			clear(t, err, plugin.CodeNotTaken, path, "is not allowed to run")
 		})
 	}
 }

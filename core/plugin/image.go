@@ -50,7 +50,7 @@ func openPlugin(path string) (*os.File, stamp, error) {
 	var st unix.Stat_t
 	err = unix.Fstat(int(f.Fd()), &st)
 	if err == nil && (st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxPlugin) {
-		err = fmt.Errorf("it is not a regular file, or it has more than %d bytes", maxPlugin)
+		err = fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPlugin)
 	}
 	if err != nil {
 		f.Close()

@@ -197,7 +197,7 @@ func (p *Process) startProblem(ctx context.Context, err error, allowed time.Dura
 	text := err.Error()
 	upgrade := "upgrade the plugin, or report the problem to its vendor"
 	if p.found.Own {
-		upgrade = "install fleet again"
+		upgrade = "reinstall fleet"
 	}
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
@@ -211,13 +211,13 @@ func (p *Process) startProblem(ctx context.Context, err error, allowed time.Dura
 		return problem(CodeNotStarted, "cannot be started: %s", firstLine(text)).
 			WithHint("check that the file was built for this system")
 	case ctx.Err() != nil, strings.Contains(text, "timeout while waiting for plugin"):
-		return problem(CodeSlow, "did not answer within %s of its start; %s", allowed, lastWords(p.tail.String())).WithHint("%s", upgrade)
+		return problem(CodeSlow, "did not respond within %s of starting; %s", allowed, lastWords(p.tail.String())).WithHint("%s", upgrade)
 	}
 	p.awaitEnd()
 	if how := p.proc.ended(); how != "" {
 		return problem(CodeCrashed, "exited while it was starting (%s); %s", how, lastWords(p.tail.String())).WithHint("%s", upgrade)
 	}
-	return problem(CodeGarbled, "does not answer with fleet's plugin protocol: %s", firstLine(text)).WithHint("%s", upgrade)
+	return problem(CodeGarbled, "does not speak fleet's plugin protocol: %s", firstLine(text)).WithHint("%s", upgrade)
 }
 
 // awaitEnd waits up to endTime for the process to exit and for its standard error to be drained, so that an

@@ -85,8 +85,8 @@ func TestConnectionWorksAfterTransportPluginEnds(t *testing.T) {
 
 // startFailures lists the plugins that fail while they are starting.
 var startFailures = []struct{ way, code, says string }{
-	{"hang", plugin.CodeSlow, "did not answer within"},
-	{"deaf", plugin.CodeSlow, "did not answer within"},
+	{"hang", plugin.CodeSlow, "did not respond within"},
+	{"deaf", plugin.CodeSlow, "did not respond within"},
 	{"crash", plugin.CodeCrashed, "licence server not found"},
 	{"exit", plugin.CodeCrashed, "configuration missing"},
 	{"quiet", plugin.CodeCrashed, "printed no error"},

@@ -104,7 +104,7 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 	switch len(hits) {
 	case 0:
 		return Found{}, fault.New(fault.NotFound, CodeMissing, "cannot find a plugin named %q", what).
-			WithHint("fleet plugin ls shows every searched path")
+			WithHint("fleet plugin ls shows the paths that fleet searches")
 	case 1:
 		return hits[0], nil
 	}
@@ -118,7 +118,7 @@ func isCalled(file, word string) bool {
 }
 
 func ambiguous(word string, plugins int, example string) error {
-	return fault.Usagef("%q is the name of %d plugins; use the file name, such as %s", word, plugins, example)
+	return fault.Usagef("%q matches %d plugins; use the file name, such as %s", word, plugins, example)
 }
 
 // Describe runs `NAME describe` on a private copy of the plugin, and returns the description and the copy's
@@ -135,7 +135,7 @@ func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Descrip
 		return sdk.Description{}, "", fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
 	}
 	if err := runnable(path); err != nil {
-		return sdk.Description{}, "", c.problem(CodeNotTaken, shown, "", "may not run: %s", err).
+		return sdk.Description{}, "", c.problem(CodeNotTaken, shown, "", "is not allowed to run: %s", err).
 			WithHint(hintOurs)
 	}
 	dir, err := c.newRunDir()
@@ -236,7 +236,7 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 		return PluginDoc{}, err
 	}
 	if slices.ContainsFunc(found, func(f Found) bool { return f.Own && filepath.Base(f.Path) == file }) {
-		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has its own plugin with this name", file)
+		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has a built-in plugin with this name", file)
 	}
 	if err := c.makeDir(c.InstallDir); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
@@ -264,7 +264,7 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 		return PluginDoc{}, err
 	}
 	if code, why, hint := c.speaks(d); code != "" {
-		return PluginDoc{}, c.problem(code, path, d.Version, "may not run: %s", why).WithHint("%s", hint)
+		return PluginDoc{}, c.problem(code, path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
 	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
@@ -296,7 +296,7 @@ func readBounded(path string) ([]byte, error) {
 		return nil, err
 	}
 	if !st.Mode().IsRegular() || st.Size() > maxPlugin {
-		return nil, fmt.Errorf("it is not a regular file, or it has more than %d bytes", maxPlugin)
+		return nil, fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPlugin)
 	}
 	return io.ReadAll(io.LimitReader(f, maxPlugin))
 }
@@ -328,7 +328,7 @@ func (c *Catalog) Remove(what string) error {
 			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
 		}
 		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).
-			WithHint("fleet plugin ls lists the plugins; fleet's own plugins cannot be removed")
+			WithHint("fleet plugin ls lists the plugins; built-in plugins cannot be removed")
 	}
 	file := files[0]
 	path := filepath.Join(c.InstallDir, file)

@@ -101,7 +101,7 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		case why == RefusedExhausted:
 			// Use a bridge for this stream only, because the server may have a free channel again by the time
 			// the next stream is opened.
-			a.notef("the SSH server does not open another channel on this connection (%s), so fleet uses a bridge program on the machine", refused.Message)
+			a.notef("the SSH server refused to open another channel on this connection (%s), so fleet uses a bridge program on the machine", refused.Message)
 		default:
 			a.notef("the SSH server refuses channels to UNIX sockets (%s: %s), so fleet uses a bridge program on the machine", why, refused.Message)
 			a.mu.Lock()
@@ -200,12 +200,12 @@ func (a *AgentSocket) socketError(status int) error {
 // AgentStopped returns the error for an agent that a person stopped. "machine" is the name to use in the
 // hint, and can be empty.
 func AgentStopped(c *Conn, machine string) error {
-	return fault.New(fault.Refused, "stopped", "the agent at %s was stopped by a person", c.Config).WithHint("%s", startHint(machine))
+	return fault.New(fault.Refused, "stopped", "the agent at %s was stopped by a user", c.Config).WithHint("%s", startHint(machine))
 }
 
 func startHint(machine string) string {
 	if machine == "" {
-		return "fleet ls shows the name of the machine, and fleet start with that name starts the agent"
+		return "find the machine's name with fleet ls, then start the agent with fleet start"
 	}
 	return "fleet start " + machine
 }
@@ -277,7 +277,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent of %s: %w", a.conn.meeting, err)
 		}
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
-			WithHint("SSH works, but the agent does not answer; to restart the agent, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))
+			WithHint("SSH works, but the agent is not responding; to restart it, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))
 	}
 	if _, err := conn.Write(text.Bytes()); err != nil {
 		return lost(err)

@@ -185,7 +185,7 @@ func (a *auth) bind(conn net.Conn) error {
 // giveUpOnAgent closes the connection, so that a late answer is not mistaken for the answer to the next request.
 func giveUpOnAgent(conn net.Conn) error {
 	conn.Close()
-	return fmt.Errorf("no answer in %v", agentTimeout)
+	return fmt.Errorf("no response within %v", agentTimeout)
 }
 
 func (a *auth) agentConn() (_ net.Conn, err error) {
@@ -372,19 +372,19 @@ func (a *auth) hint(keyRefused bool) string {
 	defer a.mu.Unlock()
 	switch {
 	case len(a.config.MissingIdentities) > 0:
-		return fmt.Sprintf("the key file %s does not exist: restore it, or name another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
+		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
 	case len(a.encrypted) > 0:
 		return fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", a.encrypted[0], AddCommand(runtime.GOOS, a.encrypted[0]))
 	case len(a.offered) == 0 && a.agentErr != nil:
-		return "no key to offer, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
+		return "no SSH key is available, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
 	case len(a.unused) > 0:
 		return strings.Join(a.unused, "\n")
 	case len(a.offered) == 0:
-		return "no key to offer: name one with IdentityFile in ~/.ssh/config, load one into ssh-agent, or make one with ssh-keygen and add its public key to the account's authorized_keys on the host"
+		return "no SSH key is available: set IdentityFile in ~/.ssh/config, load a key into ssh-agent, or create one with ssh-keygen and add its public key to the account's authorized_keys on the host"
 	case keyRefused && len(a.offered) == 1:
-		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or name another key with IdentityFile in ~/.ssh/config", a.offered[0])
+		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config", a.offered[0])
 	case keyRefused:
-		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or name another key with IdentityFile in ~/.ssh/config\n%s", strings.Join(a.offered, "\n"))
+		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config\n%s", strings.Join(a.offered, "\n"))
 	}
 	return ""
 }

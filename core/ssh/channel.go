@@ -78,7 +78,7 @@ if [ ! -S "$1" ]; then echo missing
 elif [ -r /proc/net/unix ] && ! grep -qF -- " $1" /proc/net/unix; then echo missing
 fi`})
 	if err != nil {
-		return "", fmt.Errorf("cannot find out why the server refused a channel: %w", err)
+		return "", fmt.Errorf("cannot determine why the server refused a channel: %w", err)
 	}
 	system, missing, _ := strings.Cut(strings.TrimSpace(string(r.Stdout)), "\n")
 	limit := maxSocketPath[system]

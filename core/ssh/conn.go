@@ -307,7 +307,7 @@ func (c *Conn) explain(err error) error {
 func (p *Peer) Refused(text string) error {
 	f := fault.New(fault.Unreachable, wire.CodeAuthFailed, "cannot log in to %s: %s", p.Config, strings.TrimPrefix(text, "ssh: handshake failed: "))
 	if strings.Contains(text, sshlogin.TooMany) {
-		return f.WithHint("the server hung up before fleet had offered all keys: name the right key with IdentityFile in ~/.ssh/config, so that it is offered first,\n" +
+		return f.WithHint("the server disconnected before fleet had tried all keys: set IdentityFile in ~/.ssh/config so that the right key is tried first,\n" +
 			"or set IdentitiesOnly yes, so that the ssh-agent's other keys are not offered")
 	}
 	// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.
@@ -393,7 +393,7 @@ func (c *Conn) CheckAlive(within time.Duration) bool {
 			return err == nil
 		case <-time.After(left):
 			if left = c.arrivals.timeLeft(asked, within); left <= 0 {
-				c.notef("no answer from %s within %s, closing the connection", c.Config, within)
+				c.notef("no response from %s within %s, closing the connection", c.Config, within)
 			}
 		case <-c.closed:
 			left = 0
@@ -420,7 +420,7 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 		select {
 		case <-done:
 		case <-timer.C:
-			c.notef("%s did not answer a request in time, so fleet closes the connection", c.Config)
+			c.notef("a request to %s timed out, closing the connection", c.Config)
 			c.client.Close()
 		}
 	})
@@ -469,7 +469,7 @@ func unconfirmed(k hostkey.SeenKey, confirm string) *fault.Error {
 	}
 	known := ""
 	if k.Unchanged {
-		known = "this key is pinned for another route, so --trust unchanged accepts it; for all your links: fleet trust --all --trust unchanged\nor "
+		known = "this key is already pinned for another route, so --trust unchanged accepts it; to do that for all your links: fleet trust --all --trust unchanged\nor "
 	}
 	return fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s", server, hostkey.Describe(k.Key)).
 		WithHint("%scompare this fingerprint with the output of ssh-keygen -lf %s on the host, then confirm the key:\n%s",

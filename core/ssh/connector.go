@@ -146,7 +146,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 	for _, ev := range seen.Evidence {
 		f.Hint += fmt.Sprintf("\n%s", ev)
 		if ev.Kind != hostkey.EvidenceOther {
-			f.Hint += fmt.Sprintf(": --trust %s accepts this evidence", ev.Kind)
+			f.Hint += fmt.Sprintf(": --trust %s accepts the key on that basis", ev.Kind)
 		}
 	}
 	return "", f
@@ -156,7 +156,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 	trust := c.Trust
 	if trust != hostkey.ByKnownHosts && trust != hostkey.ByCertAuthority {
-		return "", fault.Usagef("--trust takes known_hosts or cert-authority, not %q", trust)
+		return "", fault.Usagef("--trust must be known_hosts or cert-authority, not %q", trust)
 	}
 	for _, ev := range seen.Evidence {
 		if ev.Kind == hostkey.EvidenceOther {
@@ -169,7 +169,7 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 		if ev.Kind == trust {
 			return trust, nil
 		}
-		hint = fmt.Sprintf("%s: --trust %s accepts this evidence, so use that value instead", ev, ev.Kind)
+		hint = fmt.Sprintf("%s: to accept the key on that basis, use --trust %s instead", ev, ev.Kind)
 	}
 	why, err := seen.WhyNoEvidence(trust, time.Now())
 	if err != nil {

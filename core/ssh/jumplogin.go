@@ -118,5 +118,5 @@ func (c CommandRefusals) at(one *hop) error {
 	}
 	cause := strings.TrimPrefix(last.err.Msg, fmt.Sprintf("cannot log in to %s: ", one.conf))
 	cause = strings.TrimPrefix(cause, one.String()+": ")
-	return fault.New(last.err.Exit, last.err.Code, "%s was not tried again after this error: %s", one, cause).WithHint("%s", last.err.Hint)
+	return fault.New(last.err.Exit, last.err.Code, "%s was not retried after this error: %s", one, cause).WithHint("%s", last.err.Hint)
 }

@@ -284,7 +284,7 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 	}
 	conf.MissingIdentities = []string{"/nonexistent/key"}
 	_, err = fleetssh.Dial(t.Context(), p)
-	if f := fault.Of(err); f == nil || !strings.Contains(f.Hint, "the key file /nonexistent/key does not exist") {
+	if f := fault.Of(err); f == nil || !strings.Contains(f.Hint, "key file /nonexistent/key does not exist") {
 		t.Errorf("%v", err)
 	}
 }

@@ -60,7 +60,7 @@ func LoginErr(r *hostshell.Result) error {
 	switch {
 	// A crash of the Go runtime has the same exit code as a usage error (2), so check standard error too.
 	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."):
-		return errors.New("agentd login has crashed, probably because the login's limits on memory or processes are too low")
+		return errors.New("agentd login crashed, probably because the login's memory or process limits are too low")
 	case r.Exit == 0, r.Exit == fault.Usage:
 		return nil
 	}

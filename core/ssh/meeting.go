@@ -27,7 +27,7 @@ const (
 func DialMeeting(ctx context.Context, m *wire.MeetingPass, join func(context.Context, *wire.MeetingPass) (net.Conn, error)) (*Conn, error) {
 	authority, err := ssh.NewPublicKey(ed25519.PublicKey(m.Authority))
 	if err != nil || len(m.Seed) != ed25519.SeedSize {
-		return nil, errors.New("the keys of the meeting are damaged")
+		return nil, errors.New("the keys for the relayed connection are corrupt")
 	}
 	stream, err := join(ctx, m)
 	if err != nil {
@@ -43,8 +43,8 @@ func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, a
 	if err != nil {
 		return nil, err
 	}
-	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other side of the meeting does not have the signing key of %s", m.Name).
-		WithHint("fleet has sent nothing; the depot may be compromised\nif the machine has a new key, record it again; see fleet help host audience")
+	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other end of the relayed connection does not have the signing key of %s", m.Name).
+		WithHint("fleet did not send anything; the depot may be compromised\nif the machine has a new key, record it again; see fleet help host audience")
 	conf := &ssh.ClientConfig{
 		User:              wire.MeetingVerb,
 		Auth:              []ssh.AuthMethod{ssh.PublicKeys(signer)},
@@ -74,7 +74,7 @@ func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, a
 	case err != nil && errors.Is(ctx.Err(), context.Canceled):
 		return nil, ctx.Err()
 	case err != nil:
-		return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s does not answer at the depot: %w", m.Name, err)
+		return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s is not responding through the depot: %w", m.Name, err)
 	}
 	c.client = ssh.NewClient(conn, channels, requests)
 	c.start(timed.roundTrip())

@@ -150,7 +150,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil || detached {
 		// A detached connection works without the plugin, so release the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
-			r.Notef("cannot end the transport plugin: %v", closeErr)
+			r.Notef("cannot stop the transport plugin: %v", closeErr)
 		}
 		return conn, err
 	}
@@ -230,7 +230,7 @@ func (s *pluginConn) Close() error {
 		close(s.hungUp)
 		err = s.Conn.Close()
 		if closeErr := s.transport.Close(); closeErr != nil {
-			s.host.route.Notef("cannot end the transport plugin: %v", closeErr)
+			s.host.route.Notef("cannot stop the transport plugin: %v", closeErr)
 		}
 	})
 	return err

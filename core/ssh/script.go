@@ -196,7 +196,7 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 
 func (c *Conn) lost(ctx context.Context, err error, sh *shell) error {
 	if cause := ctx.Err(); errors.Is(cause, context.DeadlineExceeded) {
-		return fault.New(fault.Unreachable, "timeout", "no answer from %s in time", c.Config)
+		return fault.New(fault.Unreachable, "timeout", "timed out waiting for %s", c.Config)
 	} else if cause != nil {
 		return cause
 	}

@@ -33,13 +33,13 @@ func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
 		t.Skipf("no sftp server: %v", err)
 	}
 	for name, c := range map[string]struct{ forced, code, words string }{
-		"sftp inside sshd":  {"internal-sftp", "sftp_only", "transfer files, but not run commands"},
-		"sftp beside sshd":  {sftpServer, "sftp_only", "transfer files, but not run commands"},
+		"sftp inside sshd":  {"internal-sftp", "sftp_only", "transfer files, but not to run commands"},
+		"sftp beside sshd":  {sftpServer, "sftp_only", "transfer files, but not to run commands"},
 		"nothing":           {"/bin/false", "no_shell", "printed nothing"},
 		"a notice":          {"echo no entry here", "no_shell", `printed "no entry here"`},
 		"a complaint":       {"echo out of order >&2", "no_shell", `printed "out of order"`},
 		"a menu that waits": {"echo 1. restart; read choice", "shell_not_ready", `printed "1. restart"`},
-		"endless text":      {"yes", "no_shell", "never stops printing"},
+		"endless text":      {"yes", "no_shell", "prints endless output"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

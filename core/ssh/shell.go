@@ -248,20 +248,20 @@ func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 				take(keep[:i])
 				status, convErr := strconv.Atoi(string(keep[i+len(end) : i+len(end)+j]))
 				if convErr != nil {
-					return errors.New("the marker that ends the script's output has no valid exit status")
+					return errors.New("invalid exit status in the script's end-of-output marker")
 				}
 				r.Exit = status
 				return nil
 			}
 			if len(keep)-i-len(end) > maxStatus {
-				return errors.New("the marker that ends the script's output has no valid exit status")
+				return errors.New("invalid exit status in the script's end-of-output marker")
 			}
 		} else if n := len(keep) - len(end); n > 0 {
 			take(keep[:n])
 			keep = append(keep[:0], keep[n:]...)
 		}
 		if errors.Is(err, io.EOF) {
-			return errors.New("the connection ended before the command finished")
+			return errors.New("the connection closed before the command finished")
 		}
 		if err != nil {
 			return err

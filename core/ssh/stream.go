@@ -75,7 +75,7 @@ func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused er
 	free := sync.OnceFunc(func() { <-c.siblings })
 	p := c.params
 	p.IgnorePins = false
-	c.notef("the SSH server of %s does not open another session on this connection (MaxSessions), so fleet opens another connection", c.Config)
+	c.notef("the SSH server of %s refused another session on this connection (MaxSessions), so fleet is opening another connection", c.Config)
 	other, err := Dial(ctx, p)
 	if err != nil {
 		free()

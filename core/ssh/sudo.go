@@ -77,7 +77,7 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 		return err
 	}
 	if password != nil && password.HostKey != c.Fingerprint() {
-		return fault.New(fault.HostKey, "host_key_changed", "%s does not have the host key that you have confirmed for your sudo password", c.Config)
+		return fault.New(fault.HostKey, "host_key_changed", "the host key of %s is not the one you approved to receive your sudo password", c.Config)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
 	defer cancel()
@@ -130,7 +130,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 	case prompts.gaveUp.Load() && password == nil:
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", c.Config)
 	case prompts.gaveUp.Load(), strings.Contains(said, "incorrect password"):
-		return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "sudo at %s has refused the password, or asks for a second one", c.Config)
+		return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "sudo at %s rejected the password or prompted for a second one", c.Config)
 	case ctx.Err() != nil, strings.TrimSpace(said) == "":
 		return c.noShell(ctx, err, sh)
 	}
@@ -144,13 +144,13 @@ func sudoRefusal(login, user, said string) error {
 		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s requires a terminal (requiretty)", login).
 			WithHint("add this line with visudo on the host: Defaults:%s !requiretty", user)
 	case strings.Contains(said, "is not allowed to execute"):
-		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s allows you only some commands, and fleet needs a root shell", login).
+		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s only lets you run specific commands, but fleet needs a root shell", login).
 			WithHint("ask for this line in the host's sudoers: %s ALL=(root) ALL\nor install the agent in your own account, without --sudo", user)
 	case strings.Contains(said, "password is required"), strings.Contains(said, "authentication is required"):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", login)
 	}
 	return fault.New(fault.Unreachable, wire.CodeSudoRefused, "cannot use sudo at %s: %q", login, lastLine(said)).
-		WithHint("the host needs sudo, and a line like this in its sudoers: %s ALL=(root) ALL", user)
+		WithHint("the host must have sudo installed and a line like this in its sudoers: %s ALL=(root) ALL", user)
 }
 
 // sudoPrompts receives sudo's standard error. It gives up at the first prompt that it cannot answer.
@@ -190,11 +190,11 @@ func (c *Conn) checkRootData(ctx context.Context, sh *shell, end string) error {
 	case found == "":
 		return nil
 	case !strings.HasPrefix(found, "/"):
-		return fault.New(fault.Refused, "unsupported_platform", "%s has no %q in /usr/bin or /bin; fleet does not support sudo on such systems, as on NixOS", c.Config, found).
+		return fault.New(fault.Refused, "unsupported_platform", "%s has no %q in /usr/bin or /bin; fleet does not support sudo on such systems (NixOS, for example)", c.Config, found).
 			WithHint("install the agent in your own account, without --sudo")
 	default:
-		return fault.New(fault.Refused, "data_unusable", "another account than root can change %q at %s, so root runs nothing from there", found, c.Config).
-			WithHint("check what the directory contains; then give it to root, and remove the write permission of its group and of others")
+		return fault.New(fault.Refused, "data_unusable", "%q on %s is writable by a non-root account, so fleet will not run programs from it as root", found, c.Config).
+			WithHint("check the directory's contents, then make root its owner and remove write permission for group and others")
 	}
 }
 
@@ -218,7 +218,7 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 	case !c.ThroughSudo():
 		return nil
 	case dirs.Data != agentpath.RootData:
-		return fault.New(fault.Refused, "data_unusable", "through sudo, fleet reaches only the agent in %s, and not one in %q", agentpath.RootData, dirs.Data)
+		return fault.New(fault.Refused, "data_unusable", "with sudo, fleet can only reach the agent in %s, not one in %q", agentpath.RootData, dirs.Data)
 	case c.root.gateway.Load() != nil:
 		return nil
 	}
@@ -292,9 +292,9 @@ func (c *Conn) channelOpener() (*ssh.Client, error) {
 	case !c.ThroughSudo():
 		return c.client, nil
 	case c.sessions.none():
-		return nil, fault.New(fault.Unreachable, "ssh", "root's shell at %s has ended", c.Config)
+		return nil, fault.New(fault.Unreachable, "ssh", "the root shell on %s exited", c.Config)
 	}
-	return nil, &ssh.OpenChannelError{Reason: ssh.ResourceShortage, Message: "sudo has started only one shell"}
+	return nil, &ssh.OpenChannelError{Reason: ssh.ResourceShortage, Message: "sudo started only one shell"}
 }
 
 // dialThroughSudo opens a stream to one of the agent's sockets, which the gateway knows by their names.
@@ -320,5 +320,5 @@ func (c *Conn) sudoEnded(err error) error {
 		return nil
 	}
 	return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s no longer lets you become root", c.Config).
-		WithHint("check your account and your sudo rule there; to log in again, add --no-mux")
+		WithHint("check your account and sudo rule on the host; to log in again, add --no-mux")
 }

@@ -28,9 +28,9 @@ func TestMessagesOfSudoRSAreUnderstood(t *testing.T) {
 		{"0.2.15 needs a password", says("sudo: interactive authentication is required"), "", wire.CodeSudoPassword, "needs your password"},
 		{"not in sudoers", says("sudo: " + notInSudoers), "", wire.CodeSudoRefused, notInSudoers},
 		{"prompt without a password", sudoRSPrompts, "", wire.CodeSudoPassword, "needs your password"},
-		{"only some commands", says("Sorry, user eve is not allowed to execute /bin/sh as root"), "", wire.CodeSudoRefused, "only some commands"},
+		{"run specific commands", says("Sorry, user eve is not allowed to execute /bin/sh as root"), "", wire.CodeSudoRefused, "run specific commands"},
 		{"expired password", says("sudo: Account or password is expired, reset your password"), "right", wire.CodeSudoRefused, "has expired"},
-		{"wrong password", sudoRSPrompts, "wrong", wire.CodeSudoWrongPassword, "has refused the password"},
+		{"wrong password", sudoRSPrompts, "wrong", wire.CodeSudoWrongPassword, "rejected the password"},
 		{"right password", sudoRSPrompts, "right", "", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

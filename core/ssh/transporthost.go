@@ -116,7 +116,7 @@ func (h *transportHost) jump(id string) (*hop, error) {
 	one := h.hops[id]
 	switch {
 	case h.done:
-		return nil, fmt.Errorf("%w: the dial has ended", sdk.ErrDenied)
+		return nil, fmt.Errorf("%w: the dial has already finished", sdk.ErrDenied)
 	case one == nil || one.peer == nil:
 		return nil, fmt.Errorf("%w: unknown jump host %q", sdk.ErrInvalid, id)
 	}

@@ -113,7 +113,7 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 		return r.client, nil
 	case <-ctx.Done():
 		if err = ctx.Err(); errors.Is(err, context.DeadlineExceeded) {
-			err = errors.New("the SFTP server does not answer")
+			err = errors.New("the SFTP server is not responding")
 		}
 	}
 	end()

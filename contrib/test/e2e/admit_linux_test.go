@@ -50,7 +50,7 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 		}
 	}
 
-	dana.types("head -c 100 box.admission >cut; chmod 600 cut; sh fleet-join.sh --admission cut", 2, "cut short")
+	dana.types("head -c 100 box.admission >cut; chmod 600 cut; sh fleet-join.sh --admission cut", 2, "truncated")
 	dana.types("cp box.admission open; chmod 644 open; sh fleet-join.sh --admission open", 1, "other accounts can access it")
 	dana.types("sh fleet-join.sh --admission box.admission", 0, "running and checked in")
 	dana.types("$agentd signers ls | grep -c SHA256", 0, "1\n")

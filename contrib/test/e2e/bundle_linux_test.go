@@ -112,7 +112,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	// Other work defers an update and prevents an uninstall.
 	w.must("fleet", "order", "submit", "box", "--id", "work", "--", "sh", "-c", "touch begun; until [ -e go ]; do sleep 0.05; done")
 	w.nothing(h, "dana", "[ -e ~/begun ] || echo the order has not started")
-	dana.types("sh next.sh", 8, "deferred while 1 session runs")
+	dana.types("sh next.sh", 8, "deferred while 1 session is running")
 	dana.orders("box", "sh next.sh", 8)
 	dana.orders("box", `"$FLEET_AGENTD" uninstall`, 9)
 	dana.types("touch go", 0, "")
@@ -126,14 +126,14 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 
 	// An order that updates the agent survives the update, whether the new version works or fails.
 	dana.orders("box", `"$FLEET_AGENTD" update broken.sh`, 1)
-	dana.types("cat order.out", 0, "the machine runs the former version again")
+	dana.types("cat order.out", 0, "the machine was rolled back to the previous version")
 	dana.runsBuild(next)
 	dana.orders("box", `"$FLEET_AGENTD" update fleet-join.sh`, 0, "--alone")
 	dana.types("readlink "+dataGlob+"/previous", 0, next.id)
 	dana.types("ls "+dataGlob+"/versions | wc -l", 0, "2\n")
 
 	// An update does not start an agent that a person stopped. It repairs an agent that is down.
-	dana.types("$agentd stop && $agentd update next.sh", 9, "a person stopped it")
+	dana.types("$agentd stop && $agentd update next.sh", 9, "a user stopped it")
 	dana.types("$agentd logs", 0, "agentd")
 	dana.types("$agentd probe", 7, "not running")
 	dana.types("rm "+dataGlob+"/latch && $agentd update next.sh", 0, "updated to 900.0.0")

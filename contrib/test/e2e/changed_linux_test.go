@@ -41,7 +41,7 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.must("fleet", install...)
 	// Stop the agent before the chmod, because its first rotation could otherwise replace the credential file.
 	w.sh(h, "dana", "systemctl --user stop fleet-agent && chmod g+rw "+dataGlob+"/credential* && systemctl --user start fleet-agent")
-	_, remedy, _ := strings.Cut(w.fails(9, "gives other accounts access", install...).err, "install again: ")
+	_, remedy, _ := strings.Cut(w.fails(9, "other accounts can access the file", install...).err, "install again: ")
 	w.sh(h, "dana", remedy)
 	w.must("fleet", install...)
 

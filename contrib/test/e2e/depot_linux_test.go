@@ -214,7 +214,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	h := w.hostWithoutLink("kiosk")
 	w.fails(7, "fleet help depot", "run", "kiosk", "--id", "before", "--", "sh", "-c", "echo left behind; exit 7")
 	w.fails(5, "fleet help depot", "order", "output", "before")
-	w.fails(9, "need a depot", "run", "kiosk", "--fetch", "x", "--", "true")
+	w.fails(9, "require a depot", "run", "kiosk", "--fetch", "x", "--", "true")
 	use, stop := w.startDepot()
 	w.fails(9, "does not match the pin", "depot", "use", use[2], "--pin", w.pin)
 	w.fails(5, "no depot is configured", "depot", "show")
@@ -254,7 +254,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 		stop()
 		w.sh(h, "dana", "touch go")
 		w.must("fleet", "order", "wait", "later")
-		w.fails(4, "the output of this batch stays on the machines", "run", "kiosk", "--", "sh", "-c", "exit 4")
+		w.fails(4, "this batch's output will stay on the machines", "run", "kiosk", "--", "sh", "-c", "exit 4")
 		w.fails(7, "nothing was submitted", "run", "kiosk", "--fetch", "x", "--", "true")
 		if err := errors.Join(h.PowerCut(t.Context()), h.Start(t.Context())); err != nil {
 			t.Fatal(err)

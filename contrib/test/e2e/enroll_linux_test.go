@@ -224,7 +224,7 @@ func TestEnrollAndInstallExcludeEachOther(t *testing.T) { // R6
 	t.Parallel()
 	w, h := newWorldWithSharedHost(t)
 	w.carry(h, "dana")
-	const refusal = "another install for this account is running"
+	const refusal = "another install is already running for this account"
 
 	e := w.enroll(h, "dana")
 	code := w.enrollStatus(h, "dana", "waiting").Code

@@ -24,7 +24,7 @@ func (w *world) awaitDiskWarning(detail string) {
 	w.t.Helper()
 	w.poll("the warning about the disk", func() error {
 		b := wire.FindBlocker(w.show("kiosk").Readiness.Blockers, wire.CodeDiskForgets)
-		if b == nil || b.Blocks() || !strings.Contains(b.Detail, detail) || !strings.Contains(b.Remedy, "partition that stays") {
+		if b == nil || b.Blocks() || !strings.Contains(b.Detail, detail) || !strings.Contains(b.Remedy, "persistent partition") {
 			return errors.New("the machine has no such warning")
 		}
 		return nil
@@ -45,7 +45,7 @@ mount -t overlay ram -o lowerdir=`+systemData+`,upperdir=/run/ram/u,workdir=/run
 	if r := w.run("fleet", "signers", "add", "kiosk", "--key", w.saveScript("ira.pub", public)); r.exit == 0 || !strings.Contains(r.err, "would be lost at the next reboot") {
 		t.Errorf("adding a signer: %s", r)
 	}
-	w.fails(9, "the next boot would undo", "rollback", "kiosk")
+	w.fails(9, "would be lost at the next reboot", "rollback", "kiosk")
 	w.must("fleet", "run", "kiosk", "--", "true")
 	if now := w.show("kiosk").Credential.Generation; now != generation {
 		t.Errorf("the machine has rotated to generation %d", now)
@@ -70,7 +70,7 @@ func TestInstallInMemoryWarnsAndRemovalOfKeyFails(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	h, doc := w.kiosk("mount -t tmpfs ram /var/lib/fleet-agent")
-	w.wantSequence(fmt.Sprint(doc.Steps), "the next boot will undo this installation", "partition that stays")
+	w.wantSequence(fmt.Sprint(doc.Steps), "this installation will be lost at the next reboot", "persistent partition")
 	const agentd = systemData + "/current/agentd signers "
 	out := w.sh(h, "dana", agentd+"rm $("+agentd+"ls | cut -d' ' -f1) 2>&1; echo exit $?; "+agentd+"ls")
 	if !strings.Contains(out, "restores any removed keys") || !strings.HasSuffix(strings.TrimSpace(out), "exit 9") {

@@ -64,7 +64,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	w.must("fleet", "uninstall", "two")
 	w.nothing(h2, "dana", "find ~/.config -name 'fleet-agent-*'")
 	bootBoth()
-	if out := w.sh(h2, "dana", agentd+" start --adopt 2>&1; true"); !strings.Contains(out, "runs on another host") {
+	if out := w.sh(h2, "dana", agentd+" start --adopt 2>&1; true"); !strings.Contains(out, "is running on another host") {
 		t.Errorf("the adoption of a running agent printed %s", out)
 	}
 

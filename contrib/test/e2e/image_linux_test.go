@@ -40,7 +40,7 @@ func withImage(plain *world) imageWorld {
 	w.must("fleet", use...)
 	file := w.dir + "/fleet-join.sh"
 	bundle := []string{"artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", file}
-	w.fails(5, "needs a team", bundle...)
+	w.fails(5, "requires a team", bundle...)
 	w.teamDir = w.dir + "/team"
 	w.must("fleet", "team", "init", w.teamDir)
 	w.logs(bundle...)
@@ -299,7 +299,7 @@ func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 	mend()
 	w.awaitErased(root.h)
 
-	if said := w.logs("run", "-l", "role=kiosk", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran"); !strings.Contains(said, "not used: kiosk-2") {
+	if said := w.logs("run", "-l", "role=kiosk", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran"); !strings.Contains(said, "not used their admission yet: kiosk-2") {
 		t.Errorf("want a note on kiosk-2, got\n%s", said)
 	}
 	root.types("stat -c %a /etc/ran", 0, "644")

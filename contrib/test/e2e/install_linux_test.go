@@ -85,7 +85,7 @@ func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	w, h := newWorldWithSharedHost(t)
 	for name, spoil := range map[string]func(base string) error{
 		"not signed": func(b string) error { return os.Remove(b + ".json.sig") },
-		"the archive is not the one that was signed": func(b string) error {
+		"the archive does not match the signed manifest": func(b string) error {
 			f, err := os.OpenFile(b+".tar.gz", os.O_APPEND|os.O_WRONLY, 0)
 			if err != nil {
 				return err

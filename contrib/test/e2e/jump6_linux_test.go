@@ -51,7 +51,7 @@ Host *
 		return slices.Concat(words, []string{"dana@" + outer + ":22", "-J", chain}, key, config)
 	}
 	r := w.fails(6, "jump host "+h.Addr(), to("test")...)
-	if !strings.Contains(r.err, "--trust known_hosts accepts this evidence") {
+	if !strings.Contains(r.err, "--trust known_hosts accepts the key on that basis") {
 		t.Errorf("want the hint to use --trust known_hosts, got %s", r)
 	}
 	w.must("fleet", append(to("test"), "--trust", "known_hosts")...)
@@ -120,7 +120,7 @@ Host *
 
 	// Jump chains that loop, are too long or are malformed are refused before fleet
 	// connects.
-	w.fails(1, "ProxyJump leads through", append([]string{"test", "loop-a"}, config...)...)
+	w.fails(1, "ProxyJump passes through", append([]string{"test", "loop-a"}, config...)...)
 	w.fails(1, "jumphost loop via "+h.Addr(), slices.Concat([]string{"test", "jay@" + outer + ":22", "-J", "jay@" + outer}, key, config)...)
 	w.fails(1, "more than 16 jumps", slices.Concat([]string{"test", "far", "-J", strings.TrimSuffix(strings.Repeat("x,", 20), ",")}, key, config)...)
 	w.fails(1, "Invalid -J argument", slices.Concat([]string{"test", "far", "-J", "jay@[::1"}, key, config)...)

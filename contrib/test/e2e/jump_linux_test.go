@@ -407,7 +407,7 @@ func TestRefusingJumpHostIsTriedOnce(t *testing.T) {
 	w.noPlugins()
 	w.sh(h, "root", "rm /home/jay/.ssh/authorized_keys")
 	r := w.run("fleet", "--no-mux", "exec", "-l", "behind=jump", "--parallel", "1", "--", "true")
-	if said := r.out + r.err; strings.Count(said, "cannot log in to jay@") != 1 || strings.Count(said, "was not tried again") != 1 {
+	if said := r.out + r.err; strings.Count(said, "cannot log in to jay@") != 1 || strings.Count(said, "was not retried") != 1 {
 		t.Errorf("want one refused login, got %s", r)
 	}
 	w.noPlugins()

@@ -338,11 +338,11 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	t.Run("uninstall leaves no files and refuses to delete work unasked", func(t *testing.T) {
 		id := w.show("box").ID
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "sleep", "1000"))
-		w.fails(9, "1 session runs", "uninstall", "box", "--yes")
+		w.fails(9, "1 session is running", "uninstall", "box", "--yes")
 		path := strings.TrimSpace(w.must("fleet", "workspace", "create", "box", "work"))
 		w.sh(h, "dana", "mkdir "+path+"/closed && touch "+path+"/closed/mine && chmod 500 "+path+"/closed")
 		w.must("fleet", "stop", "box") // fleet must count sessions and workspaces even if the agent does not run
-		w.fails(9, "1 workspace is on the machine, and 1 session runs", "uninstall", "box", "--yes")
+		w.fails(9, "1 workspace is on the machine, and 1 session is running", "uninstall", "box", "--yes")
 		w.must("fleet", "start", "box")
 		w.sh(h, "dana", "test -e "+path+"/closed/mine")
 		w.must("fleet", "kill", "box", session)

@@ -51,7 +51,7 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	w.sh(h, "root", "usermod -s /bin/../bin/bash dana")
 	w.prints("mod kept /bin/../bin/bash", "exec", "box", "--", "bash", "-c", "echo $(module) $s $SHELL")
 	w.sh(h, "dana", `cp ~/.bashrc ~/saved; echo 'ulimit -Sv 100000' >>~/.bashrc`)
-	w.fails(0, "limits on memory", "exec", "box", "--", "mv", "saved", ".bashrc")
+	w.fails(0, "memory or process limits", "exec", "box", "--", "mv", "saved", ".bashrc")
 
 	w.fails(2, "-A needs an ssh-agent", "exec", "-A", "box", "--", "true")
 	socket := filepath.Join(dir, "s")

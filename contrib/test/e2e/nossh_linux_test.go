@@ -91,7 +91,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	w.fails(2, "--expires needs --or-order", "update", "--all", "--expires", "1h")
 
 	next := w.repacked("900.0.0")
-	w.with(next, func() { w.fails(3, "need a depot", "update", "far", "--or-order") })
+	w.with(next, func() { w.fails(3, "require a depot", "update", "far", "--or-order") })
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	broken := w.otherArtifact("901.0.0", w.saveScript("broken", "#!/bin/sh\nexit 1\n"))

@@ -282,7 +282,7 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	now.startPlane()
 	t.Cleanup(now.stopPlane)
 	now.awaitCheck("box")
-	now.fails(9, "--reboot needs a newer agent on box", "run", "box", "--soak", "1s", "--", "true")
+	now.fails(9, "--reboot requires a newer agent on box", "run", "box", "--soak", "1s", "--", "true")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 

@@ -39,7 +39,7 @@ func (w *world) checkLingering(h *lab.Host) {
 	terminal := w.typing(install...)
 	terminal.shows("must enable lingering")
 	terminal.shows("(yes/no)? ")
-	terminal.answers("yes", "sudo password of mo@")
+	terminal.answers("yes", "sudo password for mo@")
 	terminal.answers(sudoPassword, "box  present")
 	if err := terminal.cmd.Wait(); err != nil || strings.Contains(terminal.screen.String(), fix) {
 		w.t.Errorf("%v: %s", err, terminal.screen.String())

@@ -77,7 +77,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	if release == released.Third {
 		use, _ := before.startDepot()
 		now.must("fleet", use...)
-		now.fails(255, "plane is too old for meetings", "exec", "box", "--via-depot", "--", "true")
+		now.fails(255, "plane is too old for relayed connections", "exec", "box", "--via-depot", "--", "true")
 	}
 
 	before.stopPlane()
@@ -96,7 +96,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	now.must("fleet", "update", "box")
 	both("with the new agent")
 	if release == released.Third {
-		now.fails(255, "depot is too old for meetings", "exec", "box", "--via-depot", "--", "true")
+		now.fails(255, "depot is too old to support relayed connections", "exec", "box", "--via-depot", "--", "true")
 		now.must("fleet", "depot", "forget")
 	}
 	before.must("fleet", "rotate", "box", "--wait")

@@ -183,7 +183,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 	s.ci.showsSoon("till=v2", "release", "ls")
 	s.awaitTill("v2", planner.Counts{Current: 1, Behind: 1})
 	s.ci.showsSoon("v2", "ls", "--count-by", "release.till")
-	if out := s.jobPublishes("v3", 1, 3); !strings.Contains(out, "till=v3 has failed; machines that return or come later get v2") {
+	if out := s.jobPublishes("v3", 1, 3); !strings.Contains(out, "till=v3 has failed; machines that come online or join later get v2") {
 		s.t.Errorf("the job does not learn what has become of v3: %s", out)
 	}
 	s.wantTill("kiosk-1", "v1", "v3", "v2")
@@ -192,7 +192,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 
 	s.ci.fails(9, "cannot publish", "run", "-l", "role=kiosk", "--release", "till=v5", "--", "id")
 	s.ci.fails(9, "cannot publish", "run", "-l", "role=kiosk", "--release", "other=v1", "--script", s.dir+"/deploy.sh")
-	s.ci.fails(9, "full member", "release", "back", "till")
+	s.ci.fails(9, "requires a key with full access", "release", "back", "till")
 
 	if err := s.far.Start(s.t.Context()); err != nil {
 		s.t.Fatal(err)

@@ -68,11 +68,11 @@ func difficult() []remote {
 
 		// Accounts in which the agent cannot be installed.
 		{account: lab.Account{Name: "sftponly"}, match: "ForceCommand internal-sftp",
-			refused: "transfer files, but not run commands", remedy: "internal-sftp"},
+			refused: "transfer files, but not to run commands", remedy: "internal-sftp"},
 		{account: lab.Account{Name: "nologin", Shell: "/usr/sbin/nologin"},
-			refused: "runs no commands for the account", remedy: "login shell"},
+			refused: "cannot run commands on", remedy: "login shell"},
 		{account: lab.Account{Name: "falsesh", Shell: "/bin/false"},
-			refused: "runs no commands for the account", remedy: "login shell"},
+			refused: "cannot run commands on", remedy: "login shell"},
 		{account: lab.Account{Name: "nosession"}, match: "MaxSessions 0",
 			refused: "does not let the account open a session", remedy: "MaxSessions"},
 		{account: lab.Account{Name: "noexec", NoExec: true, Home: "/home/no exec"},

@@ -122,9 +122,9 @@ func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	now.awaitCheck("box")
 	use, _ := now.startDepot() // a released agent would refuse an order that names it
 	now.must("fleet", use...)
-	now.fails(9, "--fetch needs a newer agent on box", "run", "box", "--fetch", "log", "--", "true")
+	now.fails(9, "--fetch requires a newer agent on box", "run", "box", "--fetch", "log", "--", "true")
 	if r := now.run("fleet", "run", "box", "--script", now.saveScript("hungry.sh", hungryScript), "--", "a b"); r.exit != 9 || r.out != "ran with a b\n" {
 		t.Errorf("want the whole script on the released agent, got %s", r)
 	}
-	now.fails(9, "--repair needs a newer agent on box", "run", "box", "--repair", "--", "true")
+	now.fails(9, "--repair requires a newer agent on box", "run", "box", "--repair", "--", "true")
 }

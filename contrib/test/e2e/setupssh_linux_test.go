@@ -51,7 +51,7 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	url := "https://" + h.Addr()
 
 	w.sh(h, "root", "systemd-run --socket-property=ListenStream=443 true; chmod g+w /usr/local/bin")
-	w.fails(9, `can change "/usr/local/bin"`, setup()...)
+	w.fails(9, `"/usr/local/bin" on the host is writable by a non-root account`, setup()...)
 	w.sh(h, "root", "chmod g-w /usr/local/bin")
 	w.fails(9, "--url "+url+":8443", setup("--url", url)...)
 	w.fails(9, "because port 443 is taken", append([]string{"setup", "dana@" + h.Addr()}, login...)...)
@@ -70,12 +70,12 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	})
 	starting.Process.Kill()
 	starting.Wait()
-	w.fails(1, "so it stays on the host", setup("--keys-dir", "/dev/null/keys")...)
+	w.fails(1, "so it was left on the host", setup("--keys-dir", "/dev/null/keys")...)
 	keys := w.sh(h, "root", "cat /var/lib/fleet/root.key /var/lib/fleet-setup/fleet-recovery.key")
 
 	stranger := *w
 	stranger.env = append([]string{"HOME=" + t.TempDir()}, w.env[1:]...)
-	stranger.fails(9, "that this computer has not set up", setup()...)
+	stranger.fails(9, "that was not set up from this workstation", setup()...)
 
 	w.sh(h, "root", `nft 'add table inet wall; add chain inet wall in { type filter hook input priority 0; }; add rule inet wall in iif != lo tcp dport 8444 reject with tcp reset'`)
 	w.fails(7, "cannot reach its TCP port 8444:", setup("--url", url+":9443")...)

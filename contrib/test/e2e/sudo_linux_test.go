@@ -126,17 +126,17 @@ func (team sudoTeam) secondConfirmsHosts() {
 	if prompts := mo.readFile("prompts"); prompts != "" {
 		mo.t.Errorf("fleet run has asked: %s", prompts)
 	}
-	mo.fails(255, "you have not confirmed", "exec", "web", "--", "true")
+	mo.fails(255, "you have not approved", "exec", "web", "--", "true")
 
 	at := team.mo.atTerminal("exec", "--all", "--", "id", "-un")
 	mo.screen(&at.screen, mo.fingerprint(team.web))
 	mo.screen(&at.screen, mo.fingerprint(team.db))
 	at.keys.Write([]byte("yes\n"))
-	mo.screen(&at.screen, "sudo password of mo@")
+	mo.screen(&at.screen, "sudo password for mo@")
 	at.keys.Write([]byte(sudoPassword + "\n"))
 	mo.screen(&at.screen, "2 ok")
 
-	team.mo.withAskpass("wrong").fails(3, "was not sent, because", "exec", "--all", "--", "true")
+	team.mo.withAskpass("wrong").fails(3, "was not sent because", "exec", "--all", "--", "true")
 }
 
 func (team sudoTeam) secondWorks() {
@@ -211,7 +211,7 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.fails(9, "add --replace", install("--sudo")...)
 	w.fails(7, "Defaults:dana !requiretty", install("--sudo", "--replace")...)
 	w.sh(h, "root", "echo 'Defaults:dana,mo !requiretty' >>/etc/sudoers.d/defaults; mkdir -p /var/lib/fleet-agent; chown dana /var/lib/fleet-agent")
-	w.fails(9, "root runs nothing from there", install("--sudo", "--replace")...)
+	w.fails(9, "will not run programs from it as root", install("--sudo", "--replace")...)
 	w.sh(h, "root", "chown root /var/lib/fleet-agent")
 	w.shows("its files remain in the account dana", install("--become", "--replace")...)
 	w.hasMachines(1)
@@ -241,7 +241,7 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 
 	w.sh(h, "root", "rm /etc/sudoers.d/mo")
 	refused := w.atTerminal("--no-mux", "exec", "web", "--", "true")
-	w.screen(&refused.screen, "sudo password of")
+	w.screen(&refused.screen, "sudo password for")
 	refused.keys.Write([]byte(sudoPassword + "\n"))
 	if exit := <-refused.exit; exit != 255 || !strings.Contains(refused.screen.String(), "cannot use sudo") {
 		t.Errorf("exit %d after a refusal by sudo: %s", exit, refused.screen.String())

@@ -61,7 +61,7 @@ func (s passwordServers) pipelineTakesTurns() {
 	at := s.inShell().programAtTerminal("setsid", "--wait", "--ctty", "sh", "-c", "fleet exec web1 -- echo dump | fleet exec -i db1 -- tr d j; stty -a")
 	for prompts := 1; prompts <= 2; prompts++ {
 		s.poll("the next prompt", func() error {
-			if screen := at.screen.String(); strings.Count(screen, "sudo password of") != prompts {
+			if screen := at.screen.String(); strings.Count(screen, "sudo password for") != prompts {
 				return errors.New(screen)
 			}
 			return nil
@@ -77,7 +77,7 @@ func (s passwordServers) pipelineTakesTurns() {
 
 func (s passwordServers) typingErrorCountsOnce() {
 	s.fails(255, "needs your password", "exec", "web1", "--", "true")
-	s.withAskpass("wrong").fails(255, "has refused the password", "exec", "web1", "--", "true")
+	s.withAskpass("wrong").fails(255, "rejected the password", "exec", "web1", "--", "true")
 	s.nothing(s.web, "root", "pgrep -x sudo")
 	if tally := s.sh(s.web, "root", "faillock --user mo"); strings.Count(tally+"\n", " V\n") != 1 {
 		s.t.Errorf("want one failure:\n%s", tally)

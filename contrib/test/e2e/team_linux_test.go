@@ -139,9 +139,9 @@ func (team *teamOfThree) colleaguesJoin() {
 	_, pin, _ := strings.Cut(strings.TrimSpace(said.err), "fleet team use . --team-pin ")
 	ira.clone()
 	ira.must("fleet", "login", ira.url, "--ca-pin", ira.pin, "--invite-file", invite)
-	ira.fails(4, "has not confirmed the team", "team", "use", ira.checkout)
-	ira.fails(9, "has signed no list", "team", "use", ira.checkout, "--team-admin", "SHA256:"+strings.Repeat("A", 43))
-	ira.fails(9, "has no valid list", "team", "use", ira.checkout, "--team-pin", "sha256:"+strings.Repeat("a", 64))
+	ira.fails(4, "has not verified the team", "team", "use", ira.checkout)
+	ira.fails(9, "has not signed any member list", "team", "use", ira.checkout, "--team-admin", "SHA256:"+strings.Repeat("A", 43))
+	ira.fails(9, "has no valid member list", "team", "use", ira.checkout, "--team-pin", "sha256:"+strings.Repeat("a", 64))
 	ira.must("fleet", "team", "use", ira.checkout, "--team-pin", pin, "-i", ira.key)
 	ira.push()
 
@@ -180,7 +180,7 @@ func (team *teamOfThree) jobOrdersFromEmptyHome() {
 	team.dana.must("fleet", "token", "add", "ci", "--scope", "order", "--scope", "read", "--expires", "1d", "--out", ci.dir+"/ci.token")
 	ci.clone()
 	ci.env = append(ci.env, "FLEET_TEAM="+ci.checkout, "FLEET_TOKEN_FILE="+ci.dir+"/ci.token")
-	ci.fails(4, "has not confirmed the team", "ls")
+	ci.fails(4, "has not verified the team", "ls")
 	ci.env = append(ci.env, "FLEET_TEAM_PIN="+team.dana.status().Pin)
 	if out := ci.must("fleet", "run", "--all", "--", "echo", "deployed"); strings.Count(out, "deployed") != 3 {
 		team.t.Errorf("want the output of three machines, got %q", out)
@@ -197,7 +197,7 @@ func (team *teamOfThree) newLaptopJoins() {
 	laptop.must("fleet", "team", "use", laptop.checkout, "--team-admin", team.mo.status().Admin, "-i", laptop.key)
 	laptop.prints("dana", "exec", "web", "--", "id", "-un")
 	laptop.prints("here", "run", "kiosk", "--", "echo", "here")
-	laptop.fails(9, "only an administrator", "team", "rm", "ira")
+	laptop.fails(9, "only a team administrator", "team", "rm", "ira")
 }
 
 func (team *teamOfThree) changesReachColleagues() {
@@ -219,7 +219,7 @@ func (team *teamOfThree) changesReachColleagues() {
 	mo.pull()
 	mo.must("fleet", "exec", "www", "--", "true")
 	dana.pull()
-	dana.fails(255, "host key disputed", "exec", "www", "--", "true")
+	dana.fails(255, "conflicting host key pins", "exec", "www", "--", "true")
 	dana.must("fleet", "trust", "rm", team.web.Addr())
 	dana.must("fleet", "exec", "www", "--", "true")
 
@@ -289,7 +289,7 @@ func (team *teamOfThree) iraLeaves() {
 	dana.must("fleet", "wait", "www", "--for", "present", "--timeout", longTimeout)
 	dana.must("fleet", "run", "www", "--", "sh", "-c", script)
 	ira.fails(255, "", "exec", "www", "--", "true")
-	if !strings.Contains(r.err, "you now vouch for the entries that the key had signed: www") {
+	if !strings.Contains(r.err, "you now vouch for the entries that the key signed: www") {
 		team.t.Errorf("fleet team rm does not name what ira had signed: %s", r)
 	}
 	dana.push()

@@ -48,7 +48,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 
 	w.must("fleet", "team", "rm", "ci")
 	mo.says("since removed", "order", "show", "left")
-	mo.fails(9, "the team has removed the key", "order", "retry", "left")
+	mo.fails(9, "the key was removed from the team", "order", "retry", "left")
 }
 
 func TestTeamRemembersBatchesInBucket(t *testing.T) { // R52

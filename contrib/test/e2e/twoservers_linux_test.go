@@ -25,5 +25,5 @@ func TestOneLaptopWorksWithTwoServers(t *testing.T) {
 		w.shows(host, "--plane", host, "depot", "show")
 		w.shows("1 member", "--plane", host, "team", "status")
 	}
-	w.fails(2, "this computer knows", "--plane", "nowhere", "ls")
+	w.fails(2, "planes known to this workstation", "--plane", "nowhere", "ls")
 }

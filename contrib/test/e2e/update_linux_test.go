@@ -162,7 +162,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 
 	// If the new version never sends a check, the machine returns to the former version. Later
 	// rollbacks do not select the failed version.
-	w.with(bad, func() { w.fails(1, "runs the former version again", "update", "box") })
+	w.with(bad, func() { w.fails(1, "was rolled back to the previous version", "update", "box") })
 	w.runs("box", was)
 	if r := w.run("fleet", "exec", "box", "--", "echo", "alive"); r.out != "alive\n" {
 		t.Errorf(`want the output "alive", got %s`, r)
@@ -299,7 +299,7 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 
 	// If an install brings a version that cannot send checks, the machine returns to the former
 	// version.
-	w.with(mute, func() { w.fails(1, "runs the former version again", w.installArgs(h, "dana", "box")...) })
+	w.with(mute, func() { w.fails(1, "was rolled back to the previous version", w.installArgs(h, "dana", "box")...) })
 	w.runs("box", was)
 	if now := current(); now != former {
 		t.Errorf("after an install of a version that does not check in, current names %s, not %s", now, former)
@@ -355,7 +355,7 @@ func (w *world) refusedUpdates(h *lab.Host) {
 	// If a new version runs but cannot reach the plane, the machine returns to the former
 	// version. It records the failed version in the file "held".
 	cannot := w.muteArtifact("8.1.0")
-	w.with(cannot, func() { w.fails(1, "runs the former version again", "update", "box") })
+	w.with(cannot, func() { w.fails(1, "was rolled back to the previous version", "update", "box") })
 	w.runs("box", "v2-next")
 	if got := w.sh(h, "dana", "cat "+dataGlob+"/held"); strings.TrimSpace(got) != cannot.id {
 		t.Errorf("the file held contains %q", got)

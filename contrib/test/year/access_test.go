@@ -49,7 +49,7 @@ func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
 		w.exits(0, mo, "fleet image ls", "logger", "retired")
 		w.people = without(w.people, dana)
 		w.rest()
-		w.exits(0, mo, "fleet", "stopped health check", "is held")
+		w.exits(0, mo, "fleet", "stopped health check", "is on hold")
 		w.typeHint(mo, regexp.MustCompile(`fleet team add stu .*`).FindString(removal.screen))
 		for _, m := range w.machines {
 			w.newSecret(m)
@@ -145,7 +145,7 @@ func TestSyncHasConditionIfManyMachinesAreAway(t *testing.T) {
 			w.switchOff(m)
 		}
 		w.remove(mo)
-		w.exits(0, dana, "fleet", "unless you have done so since the removal: fleet team sync")
+		w.exits(0, dana, "fleet", "unless you already did so after the removal: fleet team sync")
 		w.wakeAll()
 	})
 }
@@ -183,7 +183,7 @@ func TestRemovedKeyIsNamedForMachineOutsideTeam(t *testing.T) {
 func TestSoleAdministratorRecoversOnNewLaptop(t *testing.T) { // R46
 	playStory(t, func(w *world, dana, mo *person) {
 		w.publish(dana, logger, allLoggers, "")
-		w.exits(0, dana, "fleet team rm mo", "sealed for your SSH key")
+		w.exits(0, dana, "fleet team rm mo", "encrypted for your SSH key")
 		w.people = without(w.people, mo)
 		recovery := regexp.MustCompile(`fleet team recover .*`).FindString(w.mustf(dana, "fleet team backup").screen)
 		w.rest()

@@ -15,7 +15,7 @@ var (
 	// plannedCommand matches the commands that have a plan.
 	plannedCommand = regexp.MustCompile(`^fleet (run .*--release |release (promote|back|sync)\b|label )`)
 	// plannedOrder matches a line of a plan whose machines get an order at once.
-	plannedOrder = regexp.MustCompile(`(?m)^(?:\S+ ->|check) (\S+) +([^\s:]+)(?: \(\d+\))?(?:: (?:in the window|with the entry) .*)?$`)
+	plannedOrder = regexp.MustCompile(`(?m)^(?:\S+ ->|check) (\S+) +([^\s:]+)(?: \(\d+\))?(?:: (?:in the window|with the per-machine file) .*)?$`)
 )
 
 // executeAfterDryRun is like execute. The command's dry run must first name exactly the orders that the command submits.

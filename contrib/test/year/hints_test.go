@@ -253,7 +253,7 @@ func (s *sitting) doByHand(item advice.Item, step remedy.Step) bool {
 	case strings.Contains(step.Text, "--each"):
 		s.verifyNoLoss() // the person's own copy must not hide a loss
 		s.typeHint(s.person, syncHint.FindString(step.Text)+s.eachFlag(s.person))
-	case step.Who == "somebody at the machine" && slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
+	case step.Who == "someone with access to the machine" && slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
 		s.wake(machines...)
 	case strings.HasPrefix(step.Text, "wait"):
 		s.tellf("%s waits", s.person.name)

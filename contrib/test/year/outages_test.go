@@ -91,7 +91,7 @@ func (w *world) rotateDuringOutage() {
 	p, m, v := w.awaitInWindow()
 	w.newSecret(m)
 	line := "fleet release sync logger --again " + m.name + w.eachFlag(p)
-	w.duringOutage(p, line, func(r result) bool { return strings.Contains(r.screen, "the entries of "+m.name+" in") })
+	w.duringOutage(p, line, func(r result) bool { return strings.Contains(r.screen, "the per-machine files for "+m.name+" in") })
 	w.settle()
 	w.wait(laterWindowOpens)
 	w.versions = append(w.versions, v)

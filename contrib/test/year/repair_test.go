@@ -163,6 +163,6 @@ func TestJobCannotRepeatVersionThatItsCanaryHasLeft(t *testing.T) { // R53
 		broken := w.publication(ci, &version{release: logger, name: "next" + brokenSuffix, selectors: []string{allLoggers}})
 		w.exits(fault.Partial, ci, broken)
 		w.exits(0, dana, "fleet release back logger "+w.machines[0].name)
-		w.requireNoOrders(fault.Refused, ci, broken, "dana has taken back")
+		w.requireNoOrders(fault.Refused, ci, broken, "dana rolled back")
 	})
 }

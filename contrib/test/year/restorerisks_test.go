@@ -31,7 +31,7 @@ func TestOwnListDoesNotHideLostRemoval(t *testing.T) { // R54
 		pat := w.newPerson("pat", member)
 		w.run(mo, "fleet team add pat --key "+w.keyFileOf(mo, pat))
 		if !slices.Contains(w.teamNames(mo), pat.name) {
-			w.failf("mo has signed no list")
+			w.failf("mo has not signed any member list")
 		}
 		if strings.Contains(w.exits(fault.Refused, ira, reopen, "dana or mo").screen, "fleet delete") {
 			w.failf("a removed person is told to delete a witness")

@@ -86,7 +86,7 @@ func (w *world) awaitWindow() {
 	kept := w.restrict(m, "fleet.window="+opens.Format("Mon.1504-")+opens.Add(6*time.Hour).Format("1504"))
 	p := w.anyone(administrator, member)
 	w.exits(0, p, "fleet show "+m.name, "(UTC+00:00), opens "+opens.Local().Format("Mon 2006-01-02 15:04"))
-	w.exits(fault.Partial, p, "fleet run "+m.name+" --reboot --expires 1d -- restart-logger", "no order, because it would expire")
+	w.exits(fault.Partial, p, "fleet run "+m.name+" --reboot --expires 1d -- restart-logger", "no order was created because it would expire")
 	w.passDays(days - 1)
 	w.requireKept(m, kept)
 	w.passDays(1)

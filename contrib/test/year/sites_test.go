@@ -57,7 +57,7 @@ func TestBackToNamedVersionAbortsFailedVersion(t *testing.T) { // R53
 			if orders := w.releaseOrdersSince(dana, began); len(orders) != c.orders {
 				w.failf("want %d orders, got %v", c.orders, orders)
 			}
-			w.requireNoOrders(fault.Refused, ci, broken, "dana has taken back")
+			w.requireNoOrders(fault.Refused, ci, broken, "dana rolled back")
 		}
 		w.returnTo(first, allLoggers)
 	})
@@ -168,7 +168,7 @@ func TestRollbackCanLeaveWindowAfterwards(t *testing.T) { // R53
 		w.exits(fault.Refused, dana, hurry, "--window overrides fleet.window of "+m.name)
 		w.saysNo = false
 		w.exits(0, dana, hurry)
-		w.exits(fault.Refused, dana, hurry, "already back")
+		w.exits(fault.Refused, dana, hurry, "already rolled back")
 		w.returnTo(first, allLoggers)
 	})
 }

@@ -51,11 +51,11 @@ func (w *world) restartOldPipeline() {
 	ci := old.author
 	w.publish(ci, logger, allLoggers, "")
 	newer := *w.latest(logger)
-	w.exits(0, ci, w.publication(ci, &old), "goes back from "+newer.name+" to the earlier version "+old.name)
+	w.exits(0, ci, w.publication(ci, &old), "will be downgraded from "+newer.name+" to the earlier version "+old.name)
 
 	p := w.anyone(administrator, member)
 	w.mustf(p, "fleet release back logger")
-	w.requireNoOrders(fault.Refused, ci, w.publication(ci, &old), p.name+" has taken back")
+	w.requireNoOrders(fault.Refused, ci, w.publication(ci, &old), p.name+" rolled back")
 	w.mustf(p, "%s", w.publication(p, &old))
 	w.exits(0, ci, w.publication(ci, &newer))
 	w.exits(0, ci, w.publication(ci, &old)) // a member has brought it back
@@ -86,6 +86,6 @@ func (w *world) repeatRollback() {
 	w.exits(0, p, "fleet release back logger", ": 1 ok, 0 failed")
 	w.requireNoOrders(0, p, "fleet release sync", "no machines need an order")
 	w.requireContent(p)
-	w.declines(p, "fleet release back logger", "already back")
-	w.requireNoOrders(fault.Refused, ci, broken, p.name+" has taken back")
+	w.declines(p, "fleet release back logger", "already rolled back")
+	w.requireNoOrders(fault.Refused, ci, broken, p.name+" rolled back")
 }

@@ -77,7 +77,7 @@ func TestAdmitRefusesBadInput(t *testing.T) {
 	p.fleet(2, "../box", "admit", "../box", "--out", p.home)
 	p.fleet(2, "given twice", "admit", "a", "b", "a", "--out", p.home)
 	p.fleet(2, "k2 is given twice", "admit", "k[1-3]", "k2", "--out", p.home)
-	p.fleet(2, "not closed", "admit", "k[1-3", "--out", p.home)
+	p.fleet(2, "missing closing bracket", "admit", "k[1-3", "--out", p.home)
 	p.fleet(2, "at most", "admit", "k[1-50000]", "--out", p.home)
 	p.fleet(2, "90 days", "admit", "box", "--expires", "2400h", "--out", p.home)
 	p.fleet(2, "KEY=VALUE", "admit", "box", "--label", "web", "--out", p.home)
@@ -109,6 +109,6 @@ func TestApproveRefusesUnclearCommandLines(t *testing.T) {
 	p.fleet(2, "--name needs a CODE", "approve", "--from", "devices.csv", "--name", "box")
 	p.fleet(2, "--replace needs", "approve", "ABCD-EFGH", "--replace")
 	p.fleet(2, "cannot read --from", "approve", "--from", filepath.Join(p.home, "missing.csv"))
-	p.fleet(5, "needs a team", "approve", "--waiting")
+	p.fleet(5, "requires a team", "approve", "--waiting")
 	p.fleet(2, "would request approval again", "deny", "ABCD-EFGH-ABCD-EFGH-AB")
 }

@@ -290,7 +290,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 		{submit("server", "-i", "--", "cat"), strings.Repeat("x", wire.MaxOrderInput+1), fault.Usage, "exceeds the limit of 256 KiB"},
 		{submit("server", "--id", "-x", "--", "true"), "", fault.Usage, "begin with a letter or digit"},
 		{submit("server", "--expires", "31d", "--", "true"), "", fault.Usage, "at most 30d"},
-		{submit("server", "--expires", "0s", "--", "true"), "", fault.Usage, "more than 0"},
+		{submit("server", "--expires", "0s", "--", "true"), "", fault.Usage, "must be in the future"},
 		{[]string{"host", "audience", "server", "x"}, "", fault.Usage, "agentd id --audience"},
 	} {
 		if out, errOut, exit := w.run(x.in, x.args...); exit != x.exit || !strings.Contains(errOut, x.words) || out != "" {
@@ -312,7 +312,7 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 		}
 	}
 	w.laptop.Name, w.server.Name = "server", "laptop"
-	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "rm", "-r", "scratch"); exit != fault.Refused || !strings.Contains(errOut, `this computer knows it as "server"`) || len(w.got) > 0 {
+	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "rm", "-r", "scratch"); exit != fault.Refused || !strings.Contains(errOut, `but "server" on this workstation`) || len(w.got) > 0 {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 

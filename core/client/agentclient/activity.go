@@ -45,7 +45,7 @@ func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
 	for lines.Scan() {
 		var a wire.Activity
 		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Kind+a.ID == "" || len(list.Activities) == maxActivities {
-			return nil, cmp.Or(lines.Err(), errors.New("the agent's answer is incomplete or invalid"))
+			return nil, cmp.Or(lines.Err(), errors.New("the agent's response is incomplete or invalid"))
 		}
 		if list.BeginsAt.IsZero() {
 			list.BeginsAt = a.At

@@ -218,7 +218,7 @@ func refusal(resp *http.Response) *Error {
 		e.Detail = doc.Error
 	}
 	if e.Detail.Code == "" {
-		e.Detail = wire.ErrorDetail{Code: wire.CodeInternal, Message: fmt.Sprintf("the agent answered with HTTP status %d", resp.StatusCode)}
+		e.Detail = wire.ErrorDetail{Code: wire.CodeInternal, Message: fmt.Sprintf("the agent returned HTTP status %d", resp.StatusCode)}
 	}
 	return e
 }
@@ -347,16 +347,16 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err != nil {
-		return fault.New(fault.Unreachable, "agent_unreachable", "the agent's answer is incomplete: %w", err)
+		return fault.New(fault.Unreachable, "agent_unreachable", "the agent's response is incomplete: %w", err)
 	}
 	if len(b) > maxAnswer {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent's answer is longer than %d bytes", maxAnswer)
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent's response is longer than %d bytes", maxAnswer)
 	}
 	if out == nil {
 		return nil
 	}
 	if err := json.Unmarshal(b, out); err != nil {
-		return fmt.Errorf("cannot read the agent's answer: %w", err)
+		return fmt.Errorf("cannot read the agent's response: %w", err)
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return fault.New(fault.Unreachable, "agent_unreachable", "the connection ended before the listing was complete")
+	return fault.New(fault.Unreachable, "agent_unreachable", "the connection closed before the listing was complete")
 }
 
 // readTries is how many consecutive attempts may return no new data before Read gives up.
@@ -240,7 +240,7 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	defer resp.Body.Close()
 	var i wire.FileInfo
 	if err := json.NewDecoder(io.LimitReader(steady(resp.Body), maxLine)).Decode(&i); err != nil {
-		return nil, fault.New(fault.Unreachable, "agent_unreachable", "the agent's answer is incomplete, so the file may or may not have been written: %w", err)
+		return nil, fault.New(fault.Unreachable, "agent_unreachable", "the agent's response is incomplete, so the file may or may not have been written: %w", err)
 	}
 	return &i, nil
 }

@@ -18,7 +18,7 @@ func Match(id wire.Identity, machine string, uid int) error {
 		return fault.New(fault.Refused, "no_row", "the agent has not checked in with the plane yet")
 	case id.Row.Machine != machine:
 		return fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination is machine %s, not %s", id.Row.Machine, machine).
-			WithHint("to set the right destination, run: fleet host link %s HOST", machine)
+			WithHint("to set the correct destination, run: fleet host link %s HOST", machine)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrNoReverse means that agentd is too old for reverse forwards.
-var ErrNoReverse = errors.New("the machine's agent is too old for a reverse forward")
+var ErrNoReverse = errors.New("the machine's agent is too old to support reverse forwarding")
 
 // Listener is a port or socket on a machine. Connections to it are forwarded to this client.
 type Listener struct {

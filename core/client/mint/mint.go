@@ -42,7 +42,7 @@ func Token(ctx context.Context, dial func(context.Context) (net.Conn, error), wa
 	defer resp.Body.Close()
 	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
-		return wire.TokenMinted{}, fmt.Errorf("cannot read agentd's answer: %w", err)
+		return wire.TokenMinted{}, fmt.Errorf("cannot read agentd's response: %w", err)
 	}
 	return parseAnswer(resp.StatusCode, answer)
 }
@@ -51,13 +51,13 @@ func parseAnswer(status int, answer []byte) (wire.TokenMinted, error) {
 	if status >= 300 {
 		var refusal wire.Error
 		if json.Unmarshal(answer, &refusal) != nil || refusal.Error.Code == "" {
-			return wire.TokenMinted{}, fmt.Errorf("agentd answered with status %d", status)
+			return wire.TokenMinted{}, fmt.Errorf("agentd returned status %d", status)
 		}
 		return wire.TokenMinted{}, fault.New(fault.Failure, refusal.Error.Code, "%s", refusal.Error.Message)
 	}
 	var minted wire.TokenMinted
 	if json.Unmarshal(answer, &minted) != nil || minted.Token == "" {
-		return wire.TokenMinted{}, fmt.Errorf("agentd created no token (status %d)", status)
+		return wire.TokenMinted{}, fmt.Errorf("agentd did not create a token (status %d)", status)
 	}
 	return minted, nil
 }

@@ -76,7 +76,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 		switch {
 		case err == nil && got.Status == wire.EnrollApproved:
 			if !wire.IsMachineID(got.Machine) || got.Generation < 1 {
-				return wire.EnrollPollAnswer{}, errors.New("the plane approved the request but did not name the machine")
+				return wire.EnrollPollAnswer{}, errors.New("the plane approved the request but did not return a valid machine")
 			}
 			return got, nil
 		case err == nil:
@@ -86,7 +86,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 			}
 		case ctx.Err() != nil:
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:
-			return wire.EnrollPollAnswer{}, errOver.WithHint("a response from the plane was lost on the way; even if the machine was already approved, run this command again and approve the new code")
+			return wire.EnrollPollAnswer{}, errOver.WithHint("a response from the plane was lost; run this command again and approve the new code, even if the machine was already approved")
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized:
 			return wire.EnrollPollAnswer{}, errOver
 		default:
@@ -106,6 +106,6 @@ func between(s float64) time.Duration {
 var (
 	errOver = fault.New(fault.NeedPerson, "not_approved", "the enrollment request was refused or has expired").
 		WithHint("run this command again to get a new code")
-	errRanOut = fault.New(fault.NeedPerson, "not_approved", "nobody approved the machine in time").
+	errRanOut = fault.New(fault.NeedPerson, "not_approved", "the machine was not approved in time").
 			WithHint("run this command again to get a new code")
 )

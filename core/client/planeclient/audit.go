@@ -82,7 +82,7 @@ func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.Au
 		// Time spent in each() does not count toward the limit, because each() may block while a person reads
 		// the output.
 		if left -= time.Since(began); left <= 0 {
-			return page.Head, fault.New(fault.Failure, wire.CodeTooLarge, "the plane has not sent the whole audit log within %s", auditFor).
+			return page.Head, fault.New(fault.Failure, wire.CodeTooLarge, "the plane did not send the complete audit log within %s", auditFor).
 				WithHint("select fewer entries with fleet audit --since")
 		}
 		for _, e := range page.entries {

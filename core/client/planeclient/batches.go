@@ -18,7 +18,7 @@ func (c *Client) withoutBatches(err error) error {
 	if err == nil || fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
-	return fault.New(fault.Refused, CodeNoBatches, "the plane %s is too old for batches", c.url).WithHint("ask the operator of the plane to update planed")
+	return fault.New(fault.Refused, CodeNoBatches, "the plane %s is too old to support batches", c.url).WithHint("ask the plane's operator to update planed")
 }
 
 func batchPath(submitter, id string) string {
@@ -113,7 +113,7 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 
 // checkResults refuses an answer that is about other orders than the request.
 func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i int) (machine, id string)) error {
-	mismatch := fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is not about the orders that fleet has sent", c.url)
+	mismatch := fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s does not match the orders that fleet sent", c.url)
 	if len(results) != want {
 		return mismatch
 	}

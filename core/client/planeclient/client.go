@@ -266,8 +266,8 @@ func (c *Client) accept(resp *http.Response) error {
 		return c.notAPlane(resp)
 	}
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
-		return fault.New(fault.Unreachable, "not_a_plane", "the server at %s compressed its response (%.20s) although fleet does not accept that", c.url, e).
-			WithHint("a plane compresses only lists, with gzip, so check for a proxy between this computer and the plane")
+		return fault.New(fault.Unreachable, "not_a_plane", "the server at %s compressed its response with an encoding that fleet did not request (%.20s)", c.url, e).
+			WithHint("the plane only compresses lists, and only with gzip; check for a proxy between this host and the plane")
 	}
 	if resp.StatusCode == http.StatusOK {
 		if token, ends := endingToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
@@ -306,7 +306,7 @@ func (c *Client) checkComplete(out any) error {
 
 func (c *Client) incomplete() error {
 	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: its response is incomplete", c.url).
-		WithHint("a captive portal or a proxy may have answered, or the plane may be faulty; nothing was stored")
+		WithHint("the response may have come from a captive portal or proxy, or the plane may be faulty; nothing was stored")
 }
 
 func isNet(err error) bool {
@@ -345,13 +345,13 @@ func (c *Client) unreachable(err error) error {
 		e.Hint = "on the plane's host, check that planed is running: sudo planed status"
 	case errors.As(err, &unknown):
 		e.Code = "plane_untrusted"
-		e.Hint = "the certificate is not signed by this plane's root: another server may have answered; if the root has changed, log in again with --ca-pin"
+		e.Hint = "the certificate is not signed by this plane's root CA, so this may be a different server; if the root has changed, log in again with --ca-pin"
 	case errors.As(err, &host):
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		e.Code = "plane_untrusted"
-		e.Hint = "the clock of this computer says " + printable.Time(time.Now()) + "; if that is wrong, set it, and otherwise ask the plane's operator to check its clock and certificate"
+		e.Hint = "the local clock reads " + printable.Time(time.Now()) + "; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"
 	}
 	return e
 }
@@ -367,7 +367,7 @@ func (c *Client) notAPlane(resp *http.Response) error {
 		what = "a redirect"
 	}
 	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: HTTP %d, %.80s", c.url, resp.StatusCode, what).
-		WithHint("a captive portal or a proxy may have answered; open a web page in a browser, or ask the network's administrator")
+		WithHint("the response may have come from a captive portal or proxy; open a web page in a browser, or ask your network administrator")
 }
 
 // DeletedError reports that a machine was deleted, when, and by whom. Requests about a deleted machine fail
@@ -404,13 +404,13 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
 		if token, ended := endingToken(resp.Header); ended && c.auto {
-			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " has expired at " + token.ExpiresAt.Shown()
+			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Shown()
 			e.Hint = RenewalHint(token)
 		}
 	case http.StatusNotFound:
-		e.Exit, e.Msg = fault.NotFound, "the plane answered: "+msg
+		e.Exit, e.Msg = fault.NotFound, "the plane responded: "+msg
 	case http.StatusGone:
-		e.Exit, e.Msg = fault.NotFound, "the plane answered: "+msg
+		e.Exit, e.Msg = fault.NotFound, "the plane responded: "+msg
 		if d.Deleted != nil {
 			gone := &DeletedError{*d.Deleted}
 			e.Msg, e.Err = gone.Error(), gone
@@ -418,14 +418,14 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 	case http.StatusForbidden, http.StatusConflict:
 		e.Exit = fault.Refused
 		if d.Code == wire.CodeServerRestored {
-			e.Msg = "the server needs attention: it was restored from a backup, and serves only machines until it is up to date"
+			e.Msg = "the server was restored from a backup and needs attention: it serves only machines until it is brought up to date"
 			e.Hint = wire.RestoredHint
 		}
 	case http.StatusBadRequest:
 		e.Exit = fault.Usage
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
 		e.Exit = fault.Unreachable
-		e.Msg = "the plane cannot answer now: " + msg
+		e.Msg = "the plane is temporarily unavailable: " + msg
 		if s := int(retryafter.Of(resp.Header, 24*time.Hour).Seconds()); s > 0 && e.Hint == "" {
 			e.Hint = fmt.Sprintf("try again in %d seconds", s)
 		}

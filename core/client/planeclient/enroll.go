@@ -59,7 +59,7 @@ func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.Enrol
 	err = as.do(ctx, "POST", wire.PathEnrollPoll, struct{}{}, &a)
 	var f *fault.Error
 	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
-		err = fault.New(fault.NeedPerson, wire.CodeUnauthorized, "the plane does not know the enrollment request")
+		err = fault.New(fault.NeedPerson, wire.CodeUnauthorized, "the plane does not recognize the enrollment request")
 	}
 	return a, err
 }

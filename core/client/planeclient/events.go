@@ -37,7 +37,7 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 				memory += eventBytes + len(e.Machine) + len(e.Name) + len(e.Kind) + len(e.Detail)
 			}
 		}
-		if err := checkMemory(memory, "select fewer machines, or a shorter time"); err != nil {
+		if err := checkMemory(memory, "select fewer machines or a shorter time range"); err != nil {
 			return all, err
 		}
 		ids = ids[page.Machines:]

@@ -19,10 +19,10 @@ func (c *Client) Login(ctx context.Context, r wire.LoginRequest) (a wire.LoginAn
 	var f *fault.Error
 	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
 		f.Code = wire.CodeUnauthorized
-		f.Msg = "the plane " + c.url + " does not know this key"
+		f.Msg = "the plane " + c.url + " does not recognize this key"
 		f.Hint = "ask an owner for an invitation and log in with --invite-file"
 		if r.Invite != "" {
-			f.Hint = "the invitation is unknown, has expired or was used already; ask for a new one"
+			f.Hint = "the invitation is unknown, expired or already used; ask for a new one"
 		}
 	}
 	return a, err

@@ -50,7 +50,7 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 			}
 			found[r.Word] = m
 			memory += memoryOf(&m, size)
-			return checkMemory(memory, "name fewer machines")
+			return checkMemory(memory, "specify fewer machines")
 		})
 		if err != nil {
 			return nil, err
@@ -99,7 +99,7 @@ func (c *Client) signers(ctx context.Context, ids []string, query string) (map[s
 			}
 			found[r.Word] = *r.Signers
 			memory += memoryOf(&r.Machine, size)
-			return checkMemory(memory, "name fewer machines")
+			return checkMemory(memory, "specify fewer machines")
 		})
 		if err != nil {
 			return nil, err

@@ -70,7 +70,7 @@ func (c *Client) withoutOrders(ctx context.Context, err error) error {
 }
 
 func errNoOrders(url string) error {
-	return fault.New(fault.Refused, "no_orders", "the plane %s is too old for orders", url).WithHint("ask the operator of the plane to update planed")
+	return fault.New(fault.Refused, "no_orders", "the plane %s is too old to support orders", url).WithHint("ask the plane's operator to update planed")
 }
 
 // EachOrder calls each() for every order that the filter selects, newest first. `memory` is the order's

@@ -122,7 +122,7 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 		last := sha256.Sum256(chain[len(chain)-1].RawSubjectPublicKeyInfo)
 		return nil, fault.New(fault.Refused, "plane_pin_mismatch",
 			"the plane does not present the pinned root: expected sha256:%x, got sha256:%x", want, last).
-			WithHint("another server may have answered; compare the pin with the output of planed init")
+			WithHint("this may be a different server; compare the pin with the output of planed init")
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(root)

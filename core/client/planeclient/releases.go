@@ -56,8 +56,8 @@ func checkClock(h http.Header, now time.Time) error {
 	if err != nil || now.Sub(planes).Abs() <= maxClockError {
 		return nil
 	}
-	return fault.New(fault.Refused, CodeClockWrong, "the clock of this computer or of the plane is wrong: it is %s here, and %s at the plane",
-		printable.Time(now), printable.Time(planes)).WithHint("set the clock that is wrong")
+	return fault.New(fault.Refused, CodeClockWrong, "the local clock and the plane's clock disagree: it is %s here, but %s on the plane",
+		printable.Time(now), printable.Time(planes)).WithHint("correct whichever clock is wrong")
 }
 
 // CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockError.

@@ -28,7 +28,7 @@ func endingToken(h http.Header) (t wire.Token, found bool) {
 
 // RenewalHint tells the owner of a job to run RenewalCommand.
 func RenewalHint(t wire.Token) string {
-	return "with your own login, make a new token for the job: " + RenewalCommand(t)
+	return "log in as yourself and create a new token for the job: " + RenewalCommand(t)
 }
 
 // SuccessorName returns the name of the token that RenewalCommand makes.

@@ -24,7 +24,7 @@ func TestFailuresNameTheCauseButNotTheProxy(t *testing.T) { // R18
 		{secure.URL, "", "not from a root that this system trusts"},
 		{plain.Address, "", "status 407"},
 		{strings.Replace(plain.URL, "http", "https", 1), "", "check the scheme"},
-		{"socks5://hidden.invalid", "", "cannot look up its name"},
+		{"socks5://hidden.invalid", "", "cannot resolve its host name"},
 	} {
 		tr := plane.Client().Transport.(*http.Transport).Clone()
 		tr.TLSClientConfig.ServerName = "127.0.0.1"

@@ -11,7 +11,7 @@ import (
 // answerTimeout limits the wait for the first byte from a proxy. net/http alone would wait a minute.
 const answerTimeout = 20 * time.Second
 
-var errSilent = errors.New("the proxy accepted the connection, but did not answer within " + answerTimeout.String())
+var errSilent = errors.New("the proxy accepted the connection, but did not respond within " + answerTimeout.String())
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 

@@ -128,7 +128,7 @@ func Failure(err error) error {
 	why := "the handshake failed; check the scheme, the user and the password in the proxy's URL"
 	switch {
 	case errors.As(err, new(*net.DNSError)):
-		why = "cannot look up its name"
+		why = "cannot resolve its host name"
 	case errors.As(err, new(x509.HostnameError)):
 		why = "its certificate is for another name"
 	case errors.As(err, new(*tls.CertificateVerificationError)):
@@ -136,7 +136,7 @@ func Failure(err error) error {
 	case errors.As(err, &errno):
 		why = errno.Error()
 	case op.Timeout():
-		why = "no answer in time"
+		why = "timed out waiting for a response"
 	}
 	return errors.New("cannot connect to the proxy: " + why)
 }

@@ -18,8 +18,8 @@ type Loss string
 const (
 	LosesMode         Loss = "setuid, setgid and sticky bits are dropped"
 	LosesCapabilities Loss = "capabilities are dropped"
-	LosesHardLink     Loss = "hard links arrive as copies"
-	LosesTarget       Loss = "links that leave the directory arrive without their targets"
+	LosesHardLink     Loss = "hard links are sent as separate copies"
+	LosesTarget       Loss = "links that point outside the directory are sent without their targets"
 )
 
 // Survey describes what Packer.Add would pack.

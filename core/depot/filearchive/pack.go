@@ -30,7 +30,7 @@ const (
 // ErrTooLarge means that files exceed MaxBytes or MaxEntries.
 var ErrTooLarge = errors.New("the files exceed the limit of 2 GiB or 100,000 entries")
 
-var errTooDeep = fmt.Errorf("the path has more than %d levels", MaxDepth)
+var errTooDeep = fmt.Errorf("the path is more than %d levels deep", MaxDepth)
 
 func isTooDeep(name string) bool { return strings.Count(name, "/") >= MaxDepth }
 
@@ -73,7 +73,7 @@ func (p *Packer) Add(path string) error {
 // AddAs is like Add, but chooses the name.
 func (p *Packer) AddAs(path, name string) error {
 	if p.names[name] || name == "/" {
-		return p.Fail(fmt.Errorf("%s: each path needs a last name of its own", path))
+		return p.Fail(fmt.Errorf("%s: each path must have a unique base name", path))
 	}
 	p.names[name] = true
 	info, err := p.stat(path)
@@ -201,7 +201,7 @@ func (p *Packer) addFile(path string, header *tar.Header) error {
 	header.Size = info.Size()
 	if header.Size == 0 {
 		if n, _ := file.Read(make([]byte, 1)); n > 0 { // as in /proc
-			return p.Fail(fmt.Errorf("%s does not tell its size; copy it to a regular file first", path))
+			return p.Fail(fmt.Errorf("cannot determine the size of %s; copy it to a regular file first", path))
 		}
 	}
 	if p.bytes+header.Size > MaxBytes {

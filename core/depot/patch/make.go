@@ -21,7 +21,7 @@ const (
 )
 
 // ErrTooDifferent means that a patch would have more than half the size of its archive.
-var ErrTooDifferent = errors.New("a patch would save less than half")
+var ErrTooDifferent = errors.New("a patch would save less than half of the download")
 
 // Make writes the patch that turns the base into the target. The base can be empty.
 func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) error {

@@ -48,7 +48,7 @@ func readProfile(getenv func(string) string) (profile, error) {
 		value := getenv(variable)
 		isJWT := strings.HasPrefix(value, "eyJ")
 		if isJWT || strings.Contains(value, "\n") { // later errors would quote the value
-			return profile{}, fmt.Errorf("%s needs the path of a file, but seems to have its content", variable)
+			return profile{}, fmt.Errorf("%s must be a file path, not the file's contents", variable)
 		}
 	}
 	dir := filepath.Join(cmp.Or(getenv("HOME"), "/"), ".aws")
@@ -62,7 +62,7 @@ func readProfile(getenv func(string) string) (profile, error) {
 			continue
 		}
 		if err != nil { // the text of err might quote a secret
-			return p, fmt.Errorf("cannot read %s as a file of AWS profiles", path)
+			return p, fmt.Errorf("cannot parse %s as an AWS profile file", path)
 		}
 		for _, name := range []string{p.name, "profile " + p.name} {
 			if section, err := file.GetSection(name); err == nil {
@@ -134,7 +134,7 @@ func findKeys(getenv func(string) string) (keys, error) {
 		return k, err
 	}
 	if k.expires.UnmarshalText([]byte(end)) != nil {
-		return k, fmt.Errorf("AWS_CREDENTIAL_EXPIRATION is %.40q, which is not a time as in RFC 3339", end)
+		return k, fmt.Errorf("AWS_CREDENTIAL_EXPIRATION must be an RFC 3339 time, not %.40q", end)
 	}
 	return k, nil
 }
@@ -224,7 +224,7 @@ func parseExported(text []byte) (keys, error) {
 	err := json.Unmarshal(text, &doc)
 	k := keysOf(doc.AccessKeyID, doc.SecretAccessKey, doc.SessionToken, doc.Expiration)
 	if err != nil || !k.complete() {
-		return keys{}, errors.New("its output has no credentials")
+		return keys{}, errors.New("its output contains no credentials")
 	}
 	return k, nil
 }

@@ -90,7 +90,7 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 	return grant, nil
 }
 
-var errSecondPassed = errors.New("cannot sign all uploads of an order within one second")
+var errSecondPassed = errors.New("cannot sign all of an order's upload URLs within one second")
 
 // puts returns a presigned PUT for each object that the streams can have.
 func (r *reservation) puts(slot depot.Slot, streams []string) (grant wire.DepotGrant, err error) {
@@ -113,7 +113,7 @@ func (r *reservation) signPuts(slot depot.Slot, streams []string) (*wire.DepotPu
 			o := depot.Object{Slot: slot, Stream: stream, Number: number}
 			objectURL, err := b.signer.PresignedPutObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life)
 			if err != nil {
-				return nil, fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
+				return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
 			}
 			query := objectURL.Query()
 			signature, _ := hex.DecodeString(query.Get(depot.SignatureParameter))

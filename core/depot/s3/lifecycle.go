@@ -62,7 +62,7 @@ func parseRules(text []byte) ([]lifecycleRule, error) {
 		Rule    []lifecycleRule
 	}
 	if xml.Unmarshal(text, &doc) != nil {
-		return nil, errors.New("the answer is not a list of rules")
+		return nil, errors.New("the response is not a list of lifecycle rules")
 	}
 	return slices.DeleteFunc(doc.Rule, func(r lifecycleRule) bool {
 		return r.Status != "Enabled" || len(r.Tags)+len(r.AndTags) > 0
@@ -93,8 +93,8 @@ func (b *Bucket) expires(ctx context.Context, key string) bool {
 }
 
 func (b *Bucket) errRuleCoversShelf() error {
-	return fault.New(fault.Refused, "depot_refused", "a lifecycle rule of the bucket %s will remove what the team keeps in %s", b.place.Bucket, b.kept()).
-		WithHint("limit the rule to the prefix %s, with the slash: %s", b.prefix(), b.wantedRule())
+	return fault.New(fault.Refused, "depot_refused", "a lifecycle rule on bucket %s will delete the team's data in %s", b.place.Bucket, b.kept()).
+		WithHint("limit the rule to the prefix %s, including the slash: %s", b.prefix(), b.wantedRule())
 }
 
 // wantedRule returns the rule that deletes old output and no release, as the AWS CLI takes it.
@@ -107,23 +107,23 @@ func (b *Bucket) LifecycleAdvice(ctx context.Context) (advice []string) {
 	prefixes := []string{b.prefix(), b.kept()}
 	if b.place.Prefix == "" {
 		prefixes = prefixes[:1]
-		advice = append(advice, fmt.Sprintf("without a prefix, a lifecycle rule for old output would also delete releases, so this depot takes none; for releases, use s3://%s/fleet", b.place.Bucket))
+		advice = append(advice, fmt.Sprintf("this depot cannot store releases because it has no prefix, so a lifecycle rule for old output would delete them too; to use releases, choose s3://%s/fleet", b.place.Bucket))
 	}
 	rules, err := b.lifecycle(ctx)
 	switch {
 	case b.place.Prefix == "":
 	case err != nil:
-		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; it needs this one, and none that covers %s: %s", err, b.kept(), b.wantedRule()))
+		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; make sure that no rule covers %s, and that this rule exists: %s", err, b.kept(), b.wantedRule()))
 	case !b.expires(ctx, b.prefix()):
-		advice = append(advice, "nothing deletes old output; add this lifecycle rule to the bucket: "+b.wantedRule())
+		advice = append(advice, "old output is never deleted; add this lifecycle rule to the bucket: "+b.wantedRule())
 	}
 	for _, r := range rules {
 		if harm := b.harmOf(r); harm != "" {
-			advice = append(advice, fmt.Sprintf("a lifecycle rule of the bucket %s; replace it with: %s", harm, b.wantedRule()))
+			advice = append(advice, fmt.Sprintf("a lifecycle rule on the bucket %s; replace it with: %s", harm, b.wantedRule()))
 		}
 	}
 	if lacking := lackingVersionRules(rules, prefixes); len(lacking) > 0 && b.isVersioned(ctx) {
-		advice = append(advice, "the bucket keeps the versions of deleted objects, so deleting frees no space; it also needs: "+strings.Join(lacking, ","))
+		advice = append(advice, "the bucket keeps old versions of deleted objects, so deleting does not free space; it also needs: "+strings.Join(lacking, ","))
 	}
 	return advice
 }
@@ -138,9 +138,9 @@ func (b *Bucket) harmOf(r lifecycleRule) string {
 	case onReleases && r.archivesWithin(math.MaxInt):
 		return "archives the team's releases in " + b.kept() + ", so that machines cannot download them"
 	case onOutput && r.archivesWithin(expireDays):
-		return "archives files and output while they are needed, so that nobody can download them"
+		return "archives files and output that are still needed, so they cannot be downloaded"
 	case onOutput && r.deletes() && r.Days < expireDays:
-		return fmt.Sprintf("deletes files and output before they are %d days old, while orders can still need them", expireDays)
+		return fmt.Sprintf("deletes files and output before they are %d days old, when orders may still need them", expireDays)
 	}
 	return ""
 }

@@ -46,7 +46,7 @@ func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
 	putErr := b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return room.puts(slot, []string{depot.Output}) })
 	switch {
 	case formErr != nil && unsupported(putErr):
-		return "", fmt.Errorf("the bucket accepts no upload: POST: %v; PUT: %w", formErr, putErr)
+		return "", fmt.Errorf("the bucket rejected both upload methods: POST: %v; PUT: %w", formErr, putErr)
 	case formErr != nil:
 		return Puts, putErr
 	case unsupported(putErr):

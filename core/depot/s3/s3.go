@@ -84,7 +84,7 @@ func (b *Bucket) prefix() string {
 func (b *Bucket) presign(o depot.Object, life time.Duration) (*url.URL, error) {
 	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life, nil)
 	if err != nil {
-		return nil, fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
+		return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
 	}
 	return objectURL, nil
 }
@@ -133,11 +133,11 @@ func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservatio
 func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, error) {
 	end := b.keys.expires
 	if need.Files && b.keys.token.Reveal() != "" && end.IsZero() {
-		return nil, fault.New(fault.Refused, "depot_refused", "an order with files must expire before the session token for S3, whose end fleet does not know").
-			WithHint("set AWS_CREDENTIAL_EXPIRATION to that time, or use a profile that gets the token itself")
+		return nil, fault.New(fault.Refused, "depot_refused", "an order with files must expire before the S3 session token does, but the token's expiry time is unknown").
+			WithHint("set AWS_CREDENTIAL_EXPIRATION to the token's expiry time, or use a profile that fetches the token itself")
 	}
 	if !end.IsZero() && time.Now().After(end) {
-		return nil, fault.New(fault.Refused, "depot_refused", "the credentials for S3 expired at %s", end.Local().Format(time.DateTime))
+		return nil, fault.New(fault.Refused, "depot_refused", "the S3 credentials expired at %s", end.Local().Format(time.DateTime))
 	}
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()

@@ -83,7 +83,7 @@ func newObject() depot.Object { return depot.Object{Slot: depot.RandomSlot(), St
 
 func TestMissingBucketIsNoMissingObject(t *testing.T) {
 	_, err := openBehindTLS(t, newStandIn(), "typo").Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
-	if err == nil || err.Error() != "the depot refuses: NoSuchBucket: the server's words (status 404)" {
+	if err == nil || err.Error() != "the depot refused the request: NoSuchBucket: the server's words (status 404)" {
 		t.Errorf("want the code and the message, got %v", err)
 	}
 }

@@ -54,7 +54,7 @@ func (s shelf) sign(method, key string, life time.Duration, query url.Values, he
 	b := s.bucket
 	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.place.Bucket, key, life, query, header)
 	if err != nil {
-		return "", fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
+		return "", fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
 	}
 	return objectURL.RequestURI(), nil
 }
@@ -187,7 +187,7 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	}
 	place := s.bucket.place
 	if until.IsZero() && place.Prefix == "" {
-		return fault.New(fault.Refused, "depot_refused", "the depot is all of the bucket %s, so its lifecycle rule would remove what the team wants to keep", place.Bucket).
+		return fault.New(fault.Refused, "depot_refused", "the depot uses the whole bucket %s, so its lifecycle rule would delete data that the team needs to keep", place.Bucket).
 			WithHint("choose the bucket again with a prefix, such as s3://%s/fleet, and limit the rule to fleet/", place.Bucket)
 	}
 	if !until.IsZero() {

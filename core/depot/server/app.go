@@ -50,7 +50,7 @@ func runVersion(_ context.Context, c *command.Call) error {
 
 func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) error {
 	if opts.Data == "" || opts.URL == "" || opts.Signers == "" {
-		return fault.Usagef("a depot needs --data, --url and --signers")
+		return fault.Usagef("the depot requires --data, --url and --signers")
 	}
 	if opts.MaxGiB < 1 || opts.MaxGiB > maxGiB {
 		return fault.Usagef("--max-gib must be from 1 to %d", maxGiB)
@@ -69,7 +69,7 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 	if err != nil {
 		return err
 	}
-	c.Stdout.Printf("The depot listens on %s. To use it, run on your computer:\n", listener.Addr())
+	c.Stdout.Printf("The depot is listening on %s. To use it, run this on your workstation:\n", listener.Addr())
 	c.Stdout.Printf("  %s\n", command.Quote("fleet", "depot", "use", url, "--pin", server.Pin()))
 	return server.Serve(ctx, listener)
 }

@@ -116,7 +116,7 @@ func (r *restoration) prepare(mark *restoremark.Mark) error {
 func (r *restoration) take(name string, _ int64, content io.Reader) error {
 	r.complete = name == identityFile
 	if !r.complete && !slices.Contains(savedDirs, path.Dir(name)) {
-		return fmt.Errorf("this depotd does not know the file %q", name)
+		return fmt.Errorf("this version of depotd does not recognize the file %q", name)
 	}
 	if path.Dir(name) == teamsDir {
 		text, err := io.ReadAll(io.LimitReader(content, signerfile.MaxTeamText))
@@ -153,7 +153,7 @@ func (r *restoration) checkSameKey(content io.Reader) error {
 	}
 	saved, err := io.ReadAll(io.LimitReader(content, int64(len(own))+1))
 	if err == nil && !bytes.Equal(saved, own) {
-		return errors.New("its directory has another key; move that directory away, or only its " + identityFile + " to keep the content")
+		return errors.New("its directory contains a different key; move the directory out of the way, or move only its " + identityFile + " to keep the stored data")
 	}
 	return err
 }

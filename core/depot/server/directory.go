@@ -35,7 +35,7 @@ func (t *chainedTeam) envelopePrefix(invitation, fingerprint string) string {
 	return fmt.Sprintf("%s%s/%x.", envelopesOf(t.shelf), invitation, sha256.Sum256([]byte(fingerprint)))
 }
 
-var errOtherList = refusal{http.StatusConflict, "it has another list of the team's members; run the command again"}
+var errOtherList = refusal{http.StatusConflict, "it has a different version of the team's member list; run the command again"}
 
 func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 	if _, _, err := s.passHolder(r); err != nil { // a stranger does not get the lock

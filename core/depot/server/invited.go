@@ -91,7 +91,7 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 	all := invitation.InSigners(signers)
 	n := slices.IndexFunc(all, func(i invitation.AtDepot) bool { return secret.Match(presented, i.Digest) == 0 })
 	if n < 0 {
-		return refusal{http.StatusForbidden, "it does not know this invitation"}
+		return refusal{http.StatusForbidden, "it does not recognize this invitation"}
 	}
 	key, err := keyInBody(r)
 	if err != nil {
@@ -108,9 +108,9 @@ func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
 	case err == nil && bytes.Equal(stored, line):
 		return nil
 	case err == nil && len(stored) == 0:
-		return refusal{http.StatusForbidden, "a team has removed the key that used this invitation"}
+		return refusal{http.StatusForbidden, "the key that used this invitation was removed from a team"}
 	case err == nil:
-		return refusal{http.StatusForbidden, "another key has used this invitation"}
+		return refusal{http.StatusForbidden, "this invitation was already used by another key"}
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	case !s.now().Before(i.ExpiresAt):

@@ -38,8 +38,8 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	}
 	other := newSigner(t)
 
-	refused(reserve(f.signer), "not in its file of signers")
-	refused(accept(secret.New("fd_"), f.signer), "does not know")
+	refused(reserve(f.signer), "not in the depot's signers file")
+	refused(accept(secret.New("fd_"), f.signer), "does not recognize")
 	refused(f.AcceptInvitation(t.Context(), early, "no key"), "not valid")
 	must(t, accept(early, f.signer))
 	refused(accept(early, other), "another key")
@@ -55,10 +55,10 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	must(t, accept(early, f.signer))
 	must(t, reserve(f.signer))
 	refused(accept(late, other), "expired")
-	refused(reserve(other), "not in its file of signers")
+	refused(reserve(other), "not in the depot's signers file")
 
 	must(t, os.WriteFile(f.config.Signers, []byte(line(late)), 0o600))
-	refused(reserve(f.signer), "not in its file of signers")
+	refused(reserve(f.signer), "not in the depot's signers file")
 }
 
 func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
@@ -80,11 +80,11 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 
 	// Without the team's list, only the file of signers counts.
 	must(t, os.Remove(filepath.Join(f.config.Data, teamsDir, "T")))
-	if err := send(stolen, 1); err == nil || !strings.Contains(err.Error(), "not in its file of signers") {
+	if err := send(stolen, 1); err == nil || !strings.Contains(err.Error(), "not in the depot's signers file") {
 		t.Errorf("the removed key is still a signer: %v", err)
 	}
 	for _, key := range []ssh.Signer{stolen, newSigner(t)} {
-		if err := accept(key); err == nil || !strings.Contains(err.Error(), "a team has removed") {
+		if err := accept(key); err == nil || !strings.Contains(err.Error(), "was removed from a team") {
 			t.Errorf("the invitation works again: %v", err)
 		}
 	}

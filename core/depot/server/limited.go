@@ -16,8 +16,8 @@ import (
 // This file has what a limited key may do at the depot. A key can be in several lists, and the widest entry counts.
 
 var (
-	errNoMeeting = refusal{http.StatusForbidden, "only a full signer gets a meeting"}
-	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may fill only a quarter of the depot"}
+	errNoMeeting = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
+	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use only a quarter of the depot's space"}
 )
 
 func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool) bool {

@@ -62,13 +62,13 @@ func (p *places) enter(key placeKey, until time.Time, g *guest) error {
 	at := p.byKey[key]
 	switch {
 	case p.closed:
-		return refusal{http.StatusServiceUnavailable, "it is stopping"}
+		return refusal{http.StatusServiceUnavailable, "it is shutting down"}
 	case p.guests >= maxGuests, at == nil && len(p.byKey) >= maxPlaces:
-		return refusal{http.StatusServiceUnavailable, "it has too many meetings"}
+		return refusal{http.StatusServiceUnavailable, "it has too many relayed connections"}
 	case at == nil:
 		at = &place{key: key, until: until}
 	case at.count(g.party) >= limitOf(g.party):
-		return refusal{http.StatusServiceUnavailable, "the meeting has too many connections"}
+		return refusal{http.StatusServiceUnavailable, "too many clients are waiting for this relayed connection"}
 	}
 	if p.byKey == nil {
 		p.byKey = map[placeKey]*place{}

@@ -81,9 +81,9 @@ func (c cachedTeam) refreshed(path string) (cachedTeam, error) {
 }
 
 var (
-	errNoTeam = refusal{depot.StatusNoTeam, "it does not have the team's list; the next command of a member brings it"}
+	errNoTeam = refusal{depot.StatusNoTeam, "it does not have the team's member list yet; the next command that a member runs uploads it"}
 	// An older fleet prints this text.
-	errNoPass = refusal{http.StatusUnauthorized, "only the team's present keys can read this; if you have one, update fleet"}
+	errNoPass = refusal{http.StatusUnauthorized, "only the team's current keys can read this; if you have one, update fleet"}
 )
 
 // requestedTeam returns the team whose ID is in the path.
@@ -110,7 +110,7 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 	}
 	signer, err := s.verify(slices.DeleteFunc(team.Signers(), s.expired), wire.NamespacePass, signed)
 	if err != nil {
-		return refusal{http.StatusForbidden, "your SSH key is not in the list that it has of this team, or has expired"}
+		return refusal{http.StatusForbidden, "your SSH key has expired or is not in the depot's copy of the team's member list"}
 	}
 	if err := s.checkPassRequest(signed.Text, team.Head.Team); err != nil {
 		return err

@@ -35,9 +35,9 @@ func (r refusal) Error() string { return r.text }
 
 var (
 	errNotValid = refusal{http.StatusBadRequest, "the request is not valid"}
-	errClocks   = refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
+	errClocks   = refusal{http.StatusBadRequest, "its clock differs from yours by more than an hour"}
 	errNoObject = refusal{http.StatusNotFound, "no such object"}
-	errTooLarge = refusal{http.StatusRequestEntityTooLarge, "an object needs a length of at most 8 MiB"}
+	errTooLarge = refusal{http.StatusRequestEntityTooLarge, "an object must have a declared length of at most 8 MiB"}
 )
 
 func (s *Server) routes() http.Handler {
@@ -87,7 +87,7 @@ func (s *Server) handle(serve func(http.ResponseWriter, *http.Request) error) ht
 		answer, refused := errors.AsType[refusal](err)
 		if !refused {
 			s.log.Warn("cannot answer a request", "method", r.Method, "error", err)
-			answer = refusal{http.StatusInternalServerError, "the request has failed; see the depot's log"}
+			answer = refusal{http.StatusInternalServerError, "internal error; see the depot's log"}
 		}
 		http.Error(w, answer.text, answer.status)
 	}
@@ -114,13 +114,13 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	now := s.now()
 	switch {
 	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.ViewsOnly() }):
-		return refusal{http.StatusForbidden, "your SSH key may only read states"}
+		return refusal{http.StatusForbidden, "your SSH key may only read status"}
 	case r.URL.Path == depot.PathMeetings && !mayMeet(keys, signer):
 		return errNoMeeting
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
 		return errClocks
 	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:
-		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
+		return refusal{http.StatusBadRequest, "a storage reservation must have a size limit and expire within 45 days"}
 	case request.Urgent && hasRight(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
 		s.store.reserve.open()
 	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
@@ -167,14 +167,14 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 		return terms, refusal{http.StatusForbidden, "the token is not valid for this object"}
 	}
 	if !s.now().Before(terms.Until) {
-		return terms, refusal{http.StatusGone, "the room has expired"}
+		return terms, refusal{http.StatusGone, "the storage reservation has expired"}
 	}
 	keys, err := s.knownKeys()
 	if err != nil {
 		return terms, err
 	}
 	if _, known := signerfile.Find(keys, terms.Signer); !known {
-		return terms, refusal{http.StatusForbidden, "the key that made the room is not in its file of signers"}
+		return terms, refusal{http.StatusForbidden, "the key that reserved this storage is not in the depot's signers file"}
 	}
 	s.strangers.recognize(r)
 	return terms, nil

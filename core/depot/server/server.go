@@ -96,7 +96,7 @@ func lockDirectory(dir string) (*os.File, error) {
 	}
 	foreign := func(e os.DirEntry) bool { return e.Name() != "lost+found" && e.Name() != identityFile }
 	if _, err := os.Lstat(path); err != nil && slices.ContainsFunc(entries, foreign) {
-		return nil, fmt.Errorf("%s is neither empty nor the directory of a depot", dir)
+		return nil, fmt.Errorf("%s is not empty and is not a depot directory", dir)
 	}
 	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -104,7 +104,7 @@ func lockDirectory(dir string) (*os.File, error) {
 	}
 	err = filelock.Wait(context.Background(), lock, time.Second, 50*time.Millisecond)
 	if errors.Is(err, filelock.ErrHeld) {
-		err = fmt.Errorf("another depot uses %s", dir)
+		err = fmt.Errorf("%s is in use by another depot", dir)
 	}
 	if err != nil {
 		lock.Close()

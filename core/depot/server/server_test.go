@@ -228,7 +228,7 @@ func TestClientChecksPin(t *testing.T) {
 func TestOpenRefusesDirectoryWithOtherFiles(t *testing.T) {
 	config := newFixture(t).config
 	config.Data = filepath.Dir(config.Signers)
-	if _, err := Open(config); err == nil || !strings.Contains(err.Error(), "neither empty") {
+	if _, err := Open(config); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("want a refusal, got %v", err)
 	}
 }

@@ -91,10 +91,10 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 	}
 	keys = slices.DeleteFunc(keys, s.expired)
 	if _, found := signerfile.Find(keys, terms.Signer); !found {
-		return "", false, refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in the list that it has of this team"}
+		return "", false, refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or its copy of the team's member list"}
 	}
 	if r.Method != http.MethodDelete && !mayPut(keys, terms.Signer, r.PathValue("name")) {
-		return "", false, refusal{http.StatusForbidden, "a limited key stores only records, and the releases of its --allow-release"}
+		return "", false, refusal{http.StatusForbidden, "a limited key can store only batch records and the releases that its --allow-release permits"}
 	}
 	_, full = signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), terms.Signer)
 	return terms.Signer, full, nil
@@ -113,7 +113,7 @@ func (s *Server) onShelf(r *http.Request) (destination, error) {
 	if until := r.URL.Query().Get("until"); until != "" {
 		seconds, err := strconv.ParseUint(until, 10, 36)
 		if err != nil {
-			return destination{}, refusal{http.StatusBadRequest, "the end of the object is not valid"}
+			return destination{}, refusal{http.StatusBadRequest, "the object's expiry time is not valid"}
 		}
 		l.Until = time.Unix(int64(seconds), 0).UTC()
 	}

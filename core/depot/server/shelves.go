@@ -48,7 +48,7 @@ func (l label) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Be
 // name returns the last element of the path.
 func (l label) name() string { return filepath.Base(l.Path) }
 
-var errNotOwn = errors.New("a key without all rights deletes only what it has put")
+var errNotOwn = errors.New("a key without full access can delete only objects that it uploaded")
 
 // openShelves reads all labels. It leaves out a damaged file, so that the rest of the depot stays in service.
 func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {

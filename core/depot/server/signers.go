@@ -113,7 +113,7 @@ func (s *Server) maySend(fingerprint, team string, lists []signerfile.TeamList) 
 		}
 	}
 	if _, found := signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), fingerprint); !found {
-		return refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in the list that it has of this team"}
+		return refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or its copy of the team's member list"}
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (s *Server) verify(keys []wire.Signer, namespace string, signed depot.Signe
 	}
 	switch {
 	case errors.Is(err, artifact.ErrUntrusted):
-		return "", refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in a team's list"}
+		return "", refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or any team's member list"}
 	case err != nil:
 		return "", errSignature
 	}
@@ -185,7 +185,7 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	defer s.changingSigners.Unlock()
 	list, err := signerfile.ParseTeam([]byte(request.List))
 	if err != nil || strings.HasPrefix(list.Team, ".") {
-		return refusal{http.StatusBadRequest, "the list is not valid"}
+		return refusal{http.StatusBadRequest, "the member list is not valid"}
 	}
 	lists, err := s.teamLists()
 	if err != nil {
@@ -208,7 +208,7 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 func (s *Server) storeList(list signerfile.TeamList, signer string) error {
 	text := list.Format()
 	if len(text) > signerfile.MaxTeamText { // teamLists could not read it
-		return refusal{http.StatusRequestEntityTooLarge, "the team's list is too large"}
+		return refusal{http.StatusRequestEntityTooLarge, "the team's member list is too large"}
 	}
 	if err := os.MkdirAll(s.teams, 0o700); err != nil {
 		return err
@@ -253,7 +253,7 @@ func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []sign
 	case errors.Is(err, signerfile.ErrOlderList):
 		return got, refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
 	case err != nil:
-		return got, refusal{http.StatusConflict, "it refuses the list, because " + err.Error()}
+		return got, refusal{http.StatusConflict, "it rejected the member list because " + err.Error()}
 	}
 	got.List.TakeOver = false
 	return got, nil

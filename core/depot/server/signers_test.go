@@ -34,17 +34,17 @@ func TestDepotFollowsTeamList(t *testing.T) { // R46
 		}
 	}
 
-	refused("a stranger's list", send(colleague, 1), "not in its file of signers")
+	refused("a stranger's list", send(colleague, 1), "not in the depot's signers file")
 	must(t, send(first, 1))
 	must(t, reserve(colleague))
 	must(t, reserve(job))
-	refused("a narrowed key's list", send(job, 2), "not in its file of signers")
+	refused("a narrowed key's list", send(job, 2), "not in the depot's signers file")
 
 	must(t, send(colleague, 2, ssh.FingerprintSHA256(first.PublicKey())))
 	f.stop()
 	f.start()
-	refused("room for a former key in the file", reserve(first), "not in its file of signers")
-	refused("an older list", send(colleague, 1), "later list")
+	refused("room for a former key in the file", reserve(first), "not in the depot's signers file")
+	refused("an older list", send(colleague, 1), "newer member list")
 }
 
 func TestListAffectsOnlyItsOwnTeam(t *testing.T) { // R46
@@ -57,7 +57,7 @@ func TestListAffectsOnlyItsOwnTeam(t *testing.T) { // R46
 	must(t, send(owner, "A", mo))
 	must(t, send(owner, "B", ira))
 	for _, team := range []string{"B", "NEW"} {
-		if err := send(mo, team, mo); err == nil || !strings.Contains(err.Error(), "of this team") {
+		if err := send(mo, team, mo); err == nil || !strings.Contains(err.Error(), "its copy of the team's member list") {
 			t.Errorf("a member of A sends a list of %s: %v", team, err)
 		}
 	}

@@ -35,7 +35,7 @@ func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
 func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {
 	slot := r.PathValue("slot")
 	if !objectName.MatchString(slot + "/" + depot.Files + ".0") {
-		return refusal{http.StatusBadRequest, "the name of the slot is not valid"}
+		return refusal{http.StatusBadRequest, "invalid slot name"}
 	}
 	terms, err := s.authorize(r, depot.RemovalOf(slot))
 	if err != nil {

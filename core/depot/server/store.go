@@ -41,7 +41,7 @@ type slotRecord struct {
 
 var (
 	errDepotFull = errors.New("the depot is full")
-	errSlotFull  = errors.New("the order has used all of its room")
+	errSlotFull  = errors.New("the order has used up its reserved storage")
 )
 
 func openStore(dir string, limit int64) (*store, error) {

@@ -20,7 +20,7 @@ const (
 	signEvery = 5 * time.Second
 )
 
-var errCutOff = refusal{http.StatusRequestTimeout, "the upload was cut off"}
+var errCutOff = refusal{http.StatusRequestTimeout, "the upload was interrupted"}
 
 // transfer moves the deadlines of a request ahead for as long as it makes progress.
 type transfer struct {
@@ -151,7 +151,7 @@ func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locato
 	}
 	defer func() { s.uploads.release(u, err != nil) }()
 	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.size, 10) { // the writer asks again
-		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload continues at byte %d", u.size)}
+		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload must resume at byte %d", u.size)}
 	}
 	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject-u.size {
 		return errTooLarge

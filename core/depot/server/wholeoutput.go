@@ -25,7 +25,7 @@ const (
 	keepPartsFor = 10 * time.Minute
 )
 
-var errNotReplaceable = refusal{http.StatusConflict, "output is replaced only once, and only by a smaller object"}
+var errNotReplaceable = refusal{http.StatusConflict, "output can be replaced only once, and only with a smaller object"}
 
 func (s *Server) putWholeOutput(w http.ResponseWriter, r *http.Request) error {
 	slot := r.PathValue("slot")

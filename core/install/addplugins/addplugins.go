@@ -56,8 +56,8 @@ func (c *Composer) Stock(goos, goarch string) (*artifact.Artifact, error) {
 			return nil, err
 		}
 		if newer := artifact.NewerIn(c.Dirs, goos, goarch, stock.Manifest.Version); newer != "" {
-			c.Notef("warning: fleet uses the agent %s in %s, although the newer %s is installed; to use the newer agent, "+
-				"move that directory away, and add your plugins with fleet plugin install", stock.Contents(), filepath.Dir(stock.Path), newer)
+			c.Notef("warning: using agent %s from %s even though the newer %s is installed; to use the newer agent, "+
+				"move that directory out of the way and add your plugins with fleet plugin install", stock.Contents(), filepath.Dir(stock.Path), newer)
 		}
 		return stock, nil
 	})
@@ -142,11 +142,11 @@ func (c *Composer) WithExactly(goos, goarch string, plugins []wire.MachinePlugin
 }
 
 func errLacks(wanted, other wire.MachinePlugin) error {
-	here := "lacks it"
+	here := "does not have it"
 	if other.Name != "" {
-		here = "has another build, of version " + other.Version
+		here = "has a different build, version " + other.Version
 	}
-	return fault.New(fault.Refused, artifact.CodePluginKept, "the machine has the plugin %s, and this computer %s", wanted, here)
+	return fault.New(fault.Refused, artifact.CodePluginKept, "the machine has plugin %s, but this workstation %s", wanted, here)
 }
 
 func (r Recipe) isStock() bool { return slices.Equal(r.Plugins, r.stock.Plugins) }
@@ -203,7 +203,7 @@ func (r Recipe) Signed() (*artifact.Artifact, error) {
 	return r.composer.signed.get(packed.ID, func() (*artifact.Artifact, error) {
 		key, release, err := r.composer.Key()
 		if f := fault.Of(err); f != nil {
-			return nil, fault.New(f.Exit, f.Code, "the agent %s needs your signature: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
+			return nil, fault.New(f.Exit, f.Code, "agent %s must be signed with your key: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
 		}
 		defer release()
 		return packed.SignedWith(key)

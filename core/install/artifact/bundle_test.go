@@ -50,10 +50,10 @@ func TestOpenBundleAcceptsOnlySignedArtifact(t *testing.T) { // R3
 		t.Errorf("the keys in the bundle must not count, got %v", err)
 	}
 	for words, bad := range map[string][]byte{
-		"is not a bundle":             bytes.ReplaceAll(content, []byte("\n"), []byte("\r\n")),
-		"incomplete":                  content[:bytes.Index(content, []byte("\x1f\x8b"))+10],
-		"not the one that was signed": flipped(content),
-		"signature does not match":    bytes.Replace(content, []byte(`"1.0.0"`), []byte(`"9.0.0"`), 1),
+		"is not a bundle":               bytes.ReplaceAll(content, []byte("\n"), []byte("\r\n")),
+		"incomplete":                    content[:bytes.Index(content, []byte("\x1f\x8b"))+10],
+		"not match the signed manifest": flipped(content),
+		"signature does not match":      bytes.Replace(content, []byte(`"1.0.0"`), []byte(`"9.0.0"`), 1),
 	} {
 		if _, err := readBundle("f", bytes.NewReader(bad), b.ArtifactSigners); err == nil || fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), words) {
 			t.Errorf("want a refusal with %q, got %v", words, err)

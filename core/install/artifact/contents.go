@@ -140,7 +140,7 @@ type Losses struct {
 func (l Losses) Check() error {
 	for _, name := range slices.Concat(l.Remove, l.Downgrade) {
 		if !wire.IsMachinePluginName(name) {
-			return fault.Usagef("%q is not the name of a plugin on a machine", name).WithHint("write probe-NAME or service-NAME, as fleet show does")
+			return fault.Usagef("%q is not a valid name for a machine plugin", name).WithHint("use probe-NAME or service-NAME, as shown by fleet show")
 		}
 	}
 	return nil
@@ -167,14 +167,14 @@ func (c Contents) CheckKept(next Contents, manager string, allowed Losses) error
 		to := next.Plugin(p.Name)
 		switch {
 		case to.Name == "" && p.Name == "service-"+manager:
-			return fault.New(fault.Refused, CodePluginKept, "the machine would lose the plugin %s, which manages the agent's service", p).
-				WithHint("install the plugin on your computer, with a build for the machine (fleet help plugin install); to change the service manager, uninstall the machine")
+			return fault.New(fault.Refused, CodePluginKept, "this would remove plugin %s, which manages the agent's service, from the machine", p).
+				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install); to change the service manager, uninstall the machine")
 		case to.Name == "" && !slices.Contains(allowed.Remove, p.Name):
-			return fault.New(fault.Refused, CodePluginKept, "the machine would lose the plugin %s", p).
-				WithHint("install the plugin on your computer, with a build for the machine (fleet help plugin install), or update with --remove-plugin %s", p.Name)
+			return fault.New(fault.Refused, CodePluginKept, "this would remove plugin %s from the machine", p).
+				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install), or update with --remove-plugin %s", p.Name)
 		case to.Name != "" && NewerPlugin(p.Version, to.Version) && !slices.Contains(allowed.Downgrade, p.Name):
-			return fault.New(fault.Refused, CodePluginKept, "the plugin %s would go back to version %s", p, to.Version).
-				WithHint("install the newer plugin on your computer, or update with --downgrade-plugin %s", p.Name)
+			return fault.New(fault.Refused, CodePluginKept, "plugin %s would be downgraded to version %s", p, to.Version).
+				WithHint("install the newer plugin on your workstation, or update with --downgrade-plugin %s", p.Name)
 		}
 	}
 	return nil

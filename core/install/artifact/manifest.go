@@ -144,7 +144,7 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 		return nil, fmt.Errorf("malformed manifest: "+format, args...)
 	}
 	if len(b) > maxManifest {
-		return bad("it has %d bytes (limit %d)", len(b), maxManifest)
+		return bad("the manifest is %d bytes (limit %d)", len(b), maxManifest)
 	}
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.DisallowUnknownFields()
@@ -153,7 +153,7 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 		return bad("%v", err)
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return bad("more data follows the JSON document")
+		return bad("unexpected data after the JSON document")
 	}
 	switch {
 	case m.Schema != wire.SchemaArtifact:
@@ -163,9 +163,9 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 	case m.Version == "" || len(m.Version) > 128:
 		return bad("invalid version %q", m.Version)
 	case !isHash(m.Archive.SHA256) || m.Archive.Size <= 0 || m.Archive.Size > maxArchive:
-		return bad("invalid size or hash of the archive")
+		return bad("invalid archive size or hash")
 	case len(m.Files) > maxFiles:
-		return bad("it has %d files (limit %d)", len(m.Files), maxFiles)
+		return bad("the manifest lists %d files (limit %d)", len(m.Files), maxFiles)
 	}
 	seen := map[string]bool{}
 	for i, f := range m.Files {
@@ -175,7 +175,7 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 		case i > 0 && m.Files[i-1].Path >= f.Path:
 			return bad("the files are not sorted: %q is out of order", f.Path)
 		case f.Link == "" && (!isHash(f.SHA256) || f.Size < 0 || f.Mode&^0o777 != 0 || f.Mode&0o022 != 0):
-			return bad("invalid hash, size or mode of the file %q", f.Path)
+			return bad("invalid hash, size or mode for file %q", f.Path)
 		case f.Link != "" && (f.SHA256 != "" || f.Size != 0 || f.Mode != 0):
 			return bad("the link %q must not have a hash, size or mode", f.Path)
 		}

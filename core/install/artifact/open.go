@@ -60,7 +60,7 @@ func FindServer(dirs []string, goos, goarch string, signers Signers) (*Artifact,
 			return a, err
 		}
 	}
-	hint := "install the package fleet-plane on the host"
+	hint := "install the fleet-plane package on the host"
 	if goos == "linux" && SupportedPlatform(goos, goarch) {
 		hint = "in fleet's source tree, run make server-" + goos + "-" + goarch + "; or " + hint
 	}
@@ -141,7 +141,7 @@ func (a *Artifact) checkArchive(path string, archive io.Reader) error {
 		return fmt.Errorf("cannot read artifact: %w", err)
 	}
 	if n != a.Manifest.Archive.Size || hex.EncodeToString(h.Sum(nil)) != a.Manifest.Archive.SHA256 {
-		return refusal(path, "the archive is not the one that was signed")
+		return refusal(path, "the archive does not match the signed manifest")
 	}
 	return nil
 }

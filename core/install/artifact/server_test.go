@@ -38,7 +38,7 @@ func TestServerArtifact(t *testing.T) {
 	if _, err := Open(filepath.Join(dirs[1], "fleet-server-linux-arm64.json"), trusted); fault.CodeOf(err) != CodeRefused {
 		t.Errorf("as an agent: %v", err)
 	}
-	for arch, hint := range map[string]string{"amd64": "make server-linux-amd64", "s390x": "the package fleet-plane"} {
+	for arch, hint := range map[string]string{"amd64": "make server-linux-amd64", "s390x": "the fleet-plane package"} {
 		if _, err := FindServer(dirs, "linux", arch, trusted); err == nil || !strings.Contains(fault.Of(err).Hint, hint) {
 			t.Errorf("%s: %v", arch, err)
 		}

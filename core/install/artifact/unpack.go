@@ -30,7 +30,7 @@ func (a *Artifact) unpack(wanted func(name string) bool) (Build, error) {
 	files := tar.NewReader(io.LimitReader(plain, maxUnpacked))
 	for _, f := range m.Files { // Build.Pack writes them in this order
 		if h, err := files.Next(); err != nil || h.Name != f.Path {
-			return b, refusal(m.Version, "the archive lacks %s", f.Path)
+			return b, refusal(m.Version, "the archive is missing %s", f.Path)
 		}
 		switch {
 		case f.Link != "":

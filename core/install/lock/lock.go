@@ -107,13 +107,13 @@ func Outcome(exit int, stderr string) error {
 	case exit == 0:
 		return nil
 	case exit == 90:
-		return fault.New(fault.Refused, CodeHeld, "another install for this account is running on the machine").
-			WithHint("wait for it to end, then run this again. An agentd enroll counts as an install. If that install has lost its connection, end its shell on the machine: the process ID is the first word of install.lock in the agent's data directory")
+		return fault.New(fault.Refused, CodeHeld, "another install is already running for this account on the machine").
+			WithHint("wait for the other install (or agentd enroll) to finish, then try again. If it lost its connection, kill its shell on the machine: the process ID is the first word of install.lock in the agent's data directory")
 	// Exit status 92 normally means a full disk. But the script also exits with 92 if a disk error has made the file
 	// system read-only while `test -w` still succeeds.
 	case exit == 92 && !strings.Contains(stderr, "Read-only file system"):
 		return fault.New(fault.Failure, wire.CodeDiskFull, "cannot lock the data directory on the machine: the disk is full, or the account is over its quota").
-			WithHint("delete files on the machine, then run this again")
+			WithHint("free some disk space on the machine, then try again")
 	}
 	stderr = strings.TrimSpace(stderr)
 	lastLine := strings.TrimSpace(stderr[strings.LastIndexByte(stderr, '\n')+1:])

@@ -118,7 +118,7 @@ func lockStep(ctx context.Context, data string) (*os.File, error) {
 	for errors.Is(filelock.Try(f), filelock.ErrHeld) { // a file system without locks cannot exclude anything
 		if !backoff.Sleep(ctx, 200*time.Millisecond) {
 			f.Close()
-			return nil, fmt.Errorf("another change of the service files has not finished: %w", ctx.Err())
+			return nil, fmt.Errorf("another change to the service files is still in progress: %w", ctx.Err())
 		}
 	}
 	return f, nil

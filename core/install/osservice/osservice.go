@@ -65,7 +65,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.StringVar(&o.dirs.Runtime, "runtime", "", "absolute path of the `directory` for the agent's sockets")
 	f.StringVar(&o.scope, "scope", "", "`scope` of the service: user or system")
 	f.StringVar(&o.manager, "manager", "auto", "the `name` of the service manager plugin")
-	f.BoolVar(&o.check, "check", false, "only find out whether a service manager can run the agent")
+	f.BoolVar(&o.check, "check", false, "only check whether a service manager can run the agent")
 	if err := f.Parse(args); err != nil {
 		return 2
 	}
@@ -131,7 +131,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		},
 		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
 		// therefore suggests using another account.
-		Otherwise: "run the bundle or agentd enroll as an account other than root; the agent then needs no service manager"}
+		Otherwise: "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"}
 	m, found, err := l.Best(ctx, managers, o.scope)
 	if err != nil {
 		return wire.Registered{}, err
@@ -212,7 +212,7 @@ func latched(latch string) (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("cannot find out whether a person stopped the agent: %w", err)
+		return false, fmt.Errorf("cannot check whether a user stopped the agent: %w", err)
 	}
 	return true, nil
 }

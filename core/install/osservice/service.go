@@ -116,7 +116,7 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 func Unusable(d sdk.Detection, scope string) string {
 	switch {
 	case d.Score == 0 || len(d.Scopes) == 0:
-		return cmp.Or(d.Reason, "the plugin gives no reason")
+		return cmp.Or(d.Reason, "the plugin gave no reason")
 	case !slices.Contains(d.Scopes, sdk.Scope(scope)):
 		return fmt.Sprintf("it supports only %s scope", d.Scopes[0])
 	}
@@ -223,7 +223,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 	}
 	r.Caveats = slices.Clone(rendered.Caveats)
 	for _, file := range kept {
-		r.Caveats = append(r.Caveats, "left "+file+" as it is; to replace it, move it away and install again")
+		r.Caveats = append(r.Caveats, "left "+file+" unchanged; to replace it, move it out of the way and install again")
 	}
 	if r.Changed || !r.Before.AtBoot {
 		err := s.Manager.Enable(ctx, s.Host, s.Spec)

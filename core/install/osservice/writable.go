@@ -35,7 +35,7 @@ func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) erro
 		if errors.Is(err, unix.EACCES) && strings.HasPrefix(dir, f.Home+"/") && unix.Stat(dir, &st) == nil && st.Uid != f.UID {
 			hint = "run: " + hostshell.CommandLine([]string{"sudo", "chown", f.User, dir})
 		}
-		return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service in %s: %w", dir, err).WithHint("%s", hint)
+		return fault.New(fault.Refused, "service_unwritable", "cannot write the service files in %s: %w", dir, err).WithHint("%s", hint)
 	}
 	return nil
 }

@@ -84,7 +84,7 @@ if systemctl -q is-active firewalld; then echo firewall firewalld; fi`
 func (h Host) Inspect(ctx context.Context) (State, error) {
 	out, err := hostshell.OutputOf(h.asRoot(ctx, inspectScript))
 	if err != nil {
-		return State{}, fmt.Errorf("cannot examine the host: %w", err)
+		return State{}, fmt.Errorf("cannot inspect the host: %w", err)
 	}
 	return parseState(string(out))
 }
@@ -94,11 +94,11 @@ func parseState(text string) (State, error) {
 	for line := range strings.SplitSeq(text, "\n") {
 		switch name, value, _ := strings.Cut(line, " "); name {
 		case "no-systemd":
-			return s, fault.New(fault.Refused, "no_systemd", "the server needs Linux with systemd").
-				WithHint("without systemd, run planed init and planed serve there")
+			return s, fault.New(fault.Refused, "no_systemd", "the server requires Linux with systemd").
+				WithHint("on a host without systemd, run planed init and planed serve yourself")
 		case "exposed":
-			return s, fault.New(fault.Refused, "data_unusable", "another account than root can change %q on the host, so root runs nothing from there", value).
-				WithHint("check its content; then give it to root, and remove the write permission of its group and of others")
+			return s, fault.New(fault.Refused, "data_unusable", "%q on the host is writable by a non-root account, so fleet will not run programs from it as root", value).
+				WithHint("check its contents, then make root its owner and remove write permission for group and others")
 		case "planed":
 			s.Planed = value
 		case "id":
@@ -146,7 +146,7 @@ func (h Host) Start(ctx context.Context, planed string, r *Record, owner string)
 	}
 	var plane wire.Plane
 	if json.Unmarshal(result.Stdout, &plane) != nil || !isPin(plane.CAPin) {
-		return "", fmt.Errorf("%s setup has not printed the plane's pin", planed)
+		return "", fmt.Errorf("%s setup did not print the plane's pin", planed)
 	}
 	return plane.CAPin, nil
 }
@@ -155,11 +155,11 @@ func startFailure(result *hostshell.Result) error {
 	for line := range strings.Lines(result.Stderr) {
 		var doc wire.CLIError
 		if json.Unmarshal([]byte(line), &doc) == nil && doc.Schema == wire.SchemaError {
-			return fault.New(fault.Failure, fault.CodeFailure, "planed setup has failed on the host: %s", doc.Error.Message).
+			return fault.New(fault.Failure, fault.CodeFailure, "planed setup failed on the host: %s", doc.Error.Message).
 				WithHint("%s", fault.SuggestedBy("the host", strings.ReplaceAll(doc.Error.Hint, "\n", "; ")))
 		}
 	}
-	return fmt.Errorf("planed setup has failed on the host: %w", result.Err())
+	return fmt.Errorf("planed setup failed on the host: %w", result.Err())
 }
 
 // EnableLinger lets the services of the person's account run without a login. The account itself may lack the right to do so.

@@ -42,8 +42,8 @@ func OpenRecord(stateDir string, s State) (*Record, error) {
 		return &Record{ID: rand.Text()}, nil
 	}
 	if s.HasPlane && !r.owns(s) {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "the host has a plane or a depot that this computer has not set up; nothing was changed").
-			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nfor a further computer of yours, see: fleet help team add-key")
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane or depot that was not set up from this workstation; nothing was changed").
+			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nto add another workstation of your own, see: fleet help team add-key")
 	}
 	return r, nil
 }

@@ -56,7 +56,7 @@ func (h Host) MoveKeys(ctx context.Context, dir string) (moved []string, err err
 			err = storeKey(dir, name, key)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot store %s, so it stays on the host: %w", name, err)
+			return nil, fmt.Errorf("cannot save %s locally, so it was left on the host: %w", name, err)
 		}
 		moved = append(moved, name)
 	}
@@ -78,7 +78,7 @@ func storeKey(dir, name string, key []byte) error {
 		return err
 	}
 	if !bytes.Equal(stored, key) {
-		return fmt.Errorf("%s has another key", path)
+		return fmt.Errorf("%s contains a different key", path)
 	}
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) { // each directory on the way may be new, if it is writable
 		if unix.Access(dir, unix.R_OK|unix.W_OK) != nil {
@@ -99,7 +99,7 @@ func (h Host) Invitation(ctx context.Context, r *Record) (invitation.Invitation,
 	}
 	invite, err := invitation.Parse(text)
 	if s := invite.Servers; err == nil && (s == nil || s.Plane != r.URL || s.CAPin != r.Pin) {
-		err = errors.New("the host has the invitation of another plane")
+		err = errors.New("the invitation on the host is for a different plane")
 	}
 	return invite, err
 }

@@ -125,9 +125,9 @@ func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire
 		// If the agent never answered, report a service failure. The agent may be in a crash loop even though the
 		// service manager reports "running".
 		case !answered && inst.Manager != nil:
-			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().Failure(ctx, "the agent does not answer: "+last.Error()))
+			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().Failure(ctx, "the agent is not responding: "+last.Error()))
 		default:
-			return id, fault.New(fault.NotYet, "no_check", "the agent runs, but the plane has not answered a check: %w", last).
+			return id, fault.New(fault.NotYet, "no_check", "the agent is running, but cannot check in with the plane: %w", last).
 				WithHint("make sure that the machine can connect to %s, and then run this again; if the machine needs a proxy, use fleet install --proxy URL", inst.planeURL)
 		}
 	}
@@ -148,7 +148,7 @@ func (inst *Installation) AskAgent(ctx context.Context) (id wire.Identity, why s
 	if err != nil {
 		return id, "", err
 	}
-	why = "no check yet"
+	why = "no check-in yet"
 	if st.LastCheck != nil && !st.LastCheck.OK {
 		why = st.LastCheck.Error
 	}
@@ -198,7 +198,7 @@ func (inst *Installation) restartInto(ctx context.Context, request func(context.
 			continue
 		}
 		if err == nil {
-			return fmt.Errorf("the agent did not restart within %s: the old process still answers", restartTimeout)
+			return fmt.Errorf("the agent did not restart within %s: the old process is still responding", restartTimeout)
 		}
 		return fmt.Errorf("the agent did not restart within %s: %v", restartTimeout, err)
 	}

@@ -52,7 +52,7 @@ func (c VersionChange) finish(ctx context.Context, restartErr error) error {
 	if restartErr != nil && fault.Of(restartErr).Code == wire.CodeConflict { // agentd has refused, so nothing has changed
 		c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", restartErr).
-			WithHint("try again when the order has ended; fleet order ls --state running names it")
+			WithHint("try again when the order has finished; to find it, run fleet order ls --state running")
 	}
 	if restartErr != nil {
 		return c.Undo(ctx, restartErr)
@@ -103,9 +103,9 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		return false, c.From, nil
 	})
 	if err != nil {
-		return fmt.Errorf("%w; the rollback to the former version failed: %w", why, err)
+		return fmt.Errorf("%w; rollback to the previous version failed: %w", why, err)
 	}
-	return fault.New(fault.Failure, "rolled_back", "the machine runs the former version again, because the new version failed: %w", why)
+	return fault.New(fault.Failure, "rolled_back", "the new version failed, so the machine was rolled back to the previous version: %w", why)
 }
 
 // justNow returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.

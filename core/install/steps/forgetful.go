@@ -25,7 +25,7 @@ func (inst *Installation) DiskWarning(ctx context.Context) string {
 	if b == nil {
 		return ""
 	}
-	return fmt.Sprintf("; warning: the next boot will undo this installation: %s; %s", b.Detail, volatile.Remedy(inst.Dirs.Data))
+	return fmt.Sprintf("; warning: this installation will be lost at the next reboot: %s; %s", b.Detail, volatile.Remedy(inst.Dirs.Data))
 }
 
 // refuseLostChange returns an error if the next boot would bring the present version back. An agent that is down
@@ -38,5 +38,5 @@ func (inst *Installation) refuseLostChange(ctx context.Context, agentDown bool) 
 	if b == nil {
 		return nil
 	}
-	return fault.New(fault.Refused, b.Code, "the next boot would undo this change: %s", b.Detail).WithHint("%s", volatile.Remedy(inst.Dirs.Data))
+	return fault.New(fault.Refused, b.Code, "this change would be lost at the next reboot: %s", b.Detail).WithHint("%s", volatile.Remedy(inst.Dirs.Data))
 }

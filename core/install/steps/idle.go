@@ -42,10 +42,10 @@ func (inst *Installation) deferForWork(st wire.AgentStatus) error {
 	switch {
 	case st.Sessions > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", sessionsRun(st.Sessions)).
-			WithHint("fleet sessions %[1]s lists the sessions; to update when they have ended, run: fleet update %[1]s --wait", inst.Machine)
+			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait", inst.Machine)
 	case st.Workspaces > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
-			WithHint("to update after that, run: fleet update %s --wait", inst.Machine)
+			WithHint("to update once that has finished, run: fleet update %s --wait", inst.Machine)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func allEnded(ctx context.Context, a Agent) bool {
 // sessionsRun returns a sentence with the number of running sessions.
 func sessionsRun(n int) string {
 	if n == 1 {
-		return "1 session runs on the machine"
+		return "1 session is running on the machine"
 	}
-	return fmt.Sprintf("%d sessions run on the machine", n)
+	return fmt.Sprintf("%d sessions are running on the machine", n)
 }

@@ -33,13 +33,13 @@ done`
 func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
 	out, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
 	if err != nil {
-		return AddHint(fmt.Errorf("cannot save the work of removed workspaces: %w", err), "--accept-lost-work uninstalls anyway")
+		return AddHint(fmt.Errorf("cannot save the work of removed workspaces: %w", err), "to uninstall anyway, use --accept-lost-work")
 	}
 	if len(out) == 0 {
 		return nil
 	}
 	paths := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
 	return p.Step(ctx, StepKeptWork, func(context.Context) (bool, string, error) {
-		return false, "the unsaved work of removed workspaces stays until you delete it: " + paths, nil
+		return false, "unsaved work from removed workspaces is kept until you delete it: " + paths, nil
 	})
 }

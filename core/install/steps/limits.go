@@ -49,7 +49,7 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
 	if !strings.Contains(string(out), "DefaultLimit") {
-		inst.env.Verbosef("cannot read the resource limits of the SSH login or of systemd; the limits of the service stay as they are")
+		inst.env.Verbosef("cannot read the resource limits of the SSH login or systemd; leaving the service's limits unchanged")
 		return false, nil
 	}
 	if lines := higherLimits(string(out)); lines != "" {

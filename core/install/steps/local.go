@@ -83,9 +83,9 @@ func (l Local) newProgress() *Progress {
 
 // localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
 var localHints = map[string]string{
-	wire.CodeDeferred: "run this again later; if you run it as an order, submit the order with --alone, so that it waits until nothing else runs",
+	wire.CodeDeferred: "try again later; if you run this as an order, submit it with --alone so that it waits until nothing else is running",
 	wire.CodeRevoked:  "to admit the machine again, run the bundle as a shell script, such as sh fleet-join.sh",
-	"work_left":       "--accept-lost-work uninstalls anyway",
+	"work_left":       "to uninstall anyway, use --accept-lost-work",
 }
 
 // withLocalHint replaces the hint of an error if localHints has a better one.
@@ -141,7 +141,7 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus, error) {
 	switch {
 	case inst.Found.Latched:
-		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent, because a person stopped it").
+		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent because a user stopped it").
 			WithHint("%s", inst.AgentdCommand("start"))
 	case inst.Record == nil:
 		return nil, fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
@@ -235,7 +235,7 @@ func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation
 			return err
 		}
 	} else if _, err := inst.Status(ctx); err == nil {
-		return fault.New(fault.Refused, "no_service", "the agent runs without a service, so an uninstall cannot stop it").
+		return fault.New(fault.Refused, "no_service", "the agent is not running as a service, so uninstall cannot stop it").
 			WithHint("%s", inst.AgentdCommand("stop"))
 	}
 	if acceptLostWork {

@@ -93,13 +93,13 @@ func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession
 	}
 	if sessions > 0 {
 		work = append(work, sessionsRun(sessions))
-		hints = append(hints, fmt.Sprintf("fleet sessions %s lists the sessions, and fleet kill ends one", machine))
+		hints = append(hints, fmt.Sprintf("fleet sessions %s lists the sessions, and fleet kill stops one", machine))
 	}
 	if work == nil {
 		return nil
 	}
 	return fault.New(fault.Refused, "work_left", "%s", strings.Join(work, ", and ")).
-		WithHint("%s; --accept-lost-work uninstalls anyway", strings.Join(hints, "; "))
+		WithHint("%s; to uninstall anyway, use --accept-lost-work", strings.Join(hints, "; "))
 }
 
 // Unregister stops the agent and removes its service.

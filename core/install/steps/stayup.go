@@ -63,7 +63,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil && time.Since(answered) >= unansweredFor:
-			return fault.New(fault.Failure, "no_answer", "version %.12s has stopped answering: %w", w.artifact, err)
+			return fault.New(fault.Failure, "no_answer", "version %.12s stopped responding: %w", w.artifact, err)
 		case err != nil:
 		case st.Artifact != "" && st.Artifact != w.artifact, first != nil && st.RestartedSince(first):
 			return errVersionEnded(w.artifact)

@@ -74,7 +74,7 @@ func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, do
 		return true, "already on the machine", nil
 	}
 	if art.Signature == nil { // the version was intact when the artifact was chosen
-		return false, "", fault.New(fault.Refused, "artifact_altered", "the agent's files on the machine have just changed").WithHint("run the command again")
+		return false, "", fault.New(fault.Refused, "artifact_altered", "the agent's files on the machine changed while this command was running").WithHint("run the command again")
 	}
 	how, err := inst.Send(ctx, art)
 	if err != nil {
@@ -135,7 +135,7 @@ flush "$d"`})
 		return err
 	}
 	if res.Exit == 93 {
-		return fault.New(fault.Refused, "artifact_altered", "the archive on the machine differs from the one that was sent: %w", res.Err())
+		return fault.New(fault.Refused, "artifact_altered", "the archive on the machine does not match the one that was uploaded: %w", res.Err())
 	}
 	if res.Exit != 0 {
 		return fmt.Errorf("cannot unpack the artifact on the machine: %w", res.Err())

@@ -60,7 +60,7 @@ flush .`})
 func (inst *Installation) noteReturn(ctx context.Context, left, runs string) {
 	args := []string{inst.Dirs.Data, crashguard.EndedReturn(left, runs), crashguard.ReturnLink}
 	if _, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
-		inst.env.Verbosef("cannot record that the version has failed: %v", err)
+		inst.env.Verbosef("cannot record that the version failed: %v", err)
 	}
 }
 

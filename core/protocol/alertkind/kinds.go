@@ -43,9 +43,9 @@ var Kinds = []Kind{
 	{Name: wire.ConcernHealth, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Failing health checks", State: "failing a health check", Blocker: wire.CodeHealthFailing}},
 	{Name: wire.ConcernDepot, Notice: OwnEvents,
-		Machines: &Machines{Title: "Kept from the depot by a proxy", State: "whose proxy refuses the depot", Blocker: wire.CodeDepotBlocked}},
+		Machines: &Machines{Title: "Depot blocked by a proxy", State: "whose proxy refuses the depot", Blocker: wire.CodeDepotBlocked}},
 	{Name: wire.ConcernNever, Delay: time.Hour,
-		Machines: &Machines{Title: "Never checked", State: "never checked", Presence: wire.Never}},
+		Machines: &Machines{Title: "Never checked in", State: "never checked", Presence: wire.Never}},
 	{Name: wire.ConcernStuck, Notice: OwnEvents,
 		Machines: &Machines{Title: "Stuck orders", State: "with stuck orders"}},
 
@@ -62,7 +62,7 @@ func cannotWrite(doc *wire.Overview, _ time.Time) []Problem {
 		return nil
 	}
 	return one("the plane cannot write to its disk", showStatus,
-		OnPlaneHost(remedy.Fixes, "free or repair the disk; the plane then goes on by itself", ""))
+		OnPlaneHost(remedy.Fixes, "free space or repair the disk; the plane then resumes automatically", ""))
 }
 
 func lowDisk(doc *wire.Overview, now time.Time) []Problem {
@@ -74,7 +74,7 @@ func lowDisk(doc *wire.Overview, now time.Time) []Problem {
 	before := now.UTC().AddDate(0, 0, -30).Format(time.DateOnly)
 	prune := fmt.Sprintf("%[1]saudit export %[2]s && %[1]saudit prune --before %[3]s --exported %[2]s", AsPlane, export, before)
 	return one("the server's disk has only "+printable.Size(disk.FreeBytes)+" free",
-		OnPlaneHost(remedy.Fixes, "free or enlarge the disk", ""),
+		OnPlaneHost(remedy.Fixes, "free space or enlarge the disk", ""),
 		OnPlaneHost(remedy.Removes, "to prune the audit log of "+printable.Size(disk.AuditBytes), prune).
 			Destroying("the plane's entries before "+before+"; move the exported file to another host, and keep it"))
 }
@@ -102,7 +102,7 @@ func cannotNotify(doc *wire.Overview, _ time.Time) []Problem {
 		return nil
 	}
 	return one("the plane has failed to send notifications", showStatus,
-		OnPlaneHost(remedy.Fixes, "after fixing the cause, to retry at once", "systemctl restart planed"))
+		OnPlaneHost(remedy.Fixes, "after fixing the cause, to retry immediately", "systemctl restart planed"))
 }
 
 func undoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
@@ -113,10 +113,10 @@ func undoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
 		}
 	}
 	add(wire.MaterialGate, "gate token", remedy.Fix("", "rotate", "gate", "--leave-absent").By(owner))
-	add(wire.MaterialURL, "URL", remedy.Fix("repeat fleet rotate url; machines that had moved are cut off until then").By(owner),
-		remedy.Look("for the steps", "help", "rotate", "url"))
-	add(wire.MaterialTrust, "root", OnPlaneHost(remedy.Fixes, "to create another root", AsPlane+"ca new-root && systemctl reload planed"),
-		remedy.Fix("repeat fleet rotate ca with its pin; machines that had moved are cut off until then").By(owner))
+	add(wire.MaterialURL, "URL", remedy.Fix("run fleet rotate url again; machines that had already moved cannot connect until then").By(owner),
+		remedy.Look("for instructions", "help", "rotate", "url"))
+	add(wire.MaterialTrust, "root", OnPlaneHost(remedy.Fixes, "to create a new root certificate", AsPlane+"ca new-root && systemctl reload planed"),
+		remedy.Fix("run fleet rotate ca again with its pin; machines that had already moved cannot connect until then").By(owner))
 	return all
 }
 
@@ -133,7 +133,7 @@ func endingKeys(doc *wire.Overview, _ time.Time) (all []Problem) {
 		all = append(all, Problem{
 			Subject: key.Person + "/" + key.Until.UTC().Format(time.RFC3339),
 			Summary: key.Person + "'s key expires at " + key.Until.UTC().Format(time.DateTime) + " UTC",
-			Steps:   []remedy.Step{remedy.Fix("extend the key if it is still needed; fleet overview has the command").By("an administrator of the team")},
+			Steps:   []remedy.Step{remedy.Fix("extend the key if it is still needed; fleet overview shows the command").By("an administrator of the team")},
 		})
 	}
 	return all

@@ -330,7 +330,7 @@ func (f *fields) rest() []byte {
 // end returns the first error. Unread bytes at the end of the payload are an error too.
 func (f *fields) end() error {
 	if f.err == nil && len(f.p) > 0 {
-		f.err = malformed("frame has %d bytes too many", len(f.p))
+		f.err = malformed("frame has %d extra bytes", len(f.p))
 	}
 	return f.err
 }

@@ -15,7 +15,7 @@ import (
 // after the last block, so that a copy of a file onto itself loses nothing.
 
 // InPlaceHint tells a person how to write a file for which RenameRefused is true.
-const InPlaceHint = "--in-place writes into the existing file, which is not atomic"
+const InPlaceHint = "use --in-place to overwrite the existing file, which is not atomic"
 
 // RenameRefused reports whether an attempt to replace a file has failed for a reason that may not apply to writing
 // into the file.

@@ -59,7 +59,7 @@ func readGenerated(file *os.File, at string) ([]byte, error) {
 			content = append(content, (*buf)[:n]...)
 		}
 	}
-	return nil, wire.Refuse(wire.CodeTooLarge, "%s has no size, and its content is too long (limit %d bytes)", at, maxGenerated)
+	return nil, wire.Refuse(wire.CodeTooLarge, "%s does not report a size, and its content is too long (limit %d bytes)", at, maxGenerated)
 }
 
 // blockDigest combines the checksums of a file's blocks, in any order. It is safe for concurrent use.

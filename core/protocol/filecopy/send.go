@@ -188,7 +188,7 @@ func (s *Sender) listen() {
 }
 
 // errOver ends the copy after the receiver has sent its result.
-var errOver = errors.New("the receiver has ended the copy")
+var errOver = errors.New("the receiver closed the copy")
 
 // hear handles one frame from the receiver.
 func (s *Sender) hear(t Type, p []byte) error {
@@ -214,7 +214,7 @@ func (s *Sender) hear(t Type, p []byte) error {
 		defer s.mu.Unlock()
 		o := s.open[id]
 		if o == nil || o.answered || there > blocks(o.size) || verdict > Refused {
-			return malformed("the receiver's answer is invalid, or is for a file that is not waiting for an answer")
+			return malformed("the receiver's response is invalid or unexpected")
 		}
 		o.answered, o.there = true, there
 		o.verdict <- verdict

@@ -121,7 +121,7 @@ func Parse(text []byte) (i Invitation, err error) {
 	i.Secret = secret.Of(words[0])
 	i.TeamPin = teamlist.Digest(valueOf(words, wordTeamPin))
 	if slices.Contains(words, wordTeamPin) && !i.TeamPin.Valid() {
-		return Invitation{}, errors.New("the team's pin in it is cut short or malformed")
+		return Invitation{}, errors.New("its team pin is truncated or malformed")
 	}
 	if err := i.parseTeam(words); err != nil {
 		return Invitation{}, err
@@ -138,7 +138,7 @@ func Parse(text []byte) (i Invitation, err error) {
 	return i, nil
 }
 
-var errMalformed = errors.New("it is cut short or malformed")
+var errMalformed = errors.New("it is truncated or malformed")
 
 // parseTeam sets Key, Lasting and Directory. The team's pin follows them, so it shows that they are complete.
 func (i *Invitation) parseTeam(words []string) error {

@@ -81,7 +81,7 @@ func ParseAdmission(b []byte) (*Admission, error) {
 		b = unwrap(b)
 	}
 	if json.Unmarshal(b, &f) != nil || f.Schema != schemaAdmission {
-		return nil, errors.New("it is not a file from fleet admit, or it is cut short")
+		return nil, errors.New("it is truncated, or was not created by fleet admit")
 	}
 	if field := f.malformed(); field != "" {
 		return nil, fmt.Errorf("its field %q is malformed", field)
@@ -184,7 +184,7 @@ func NewOpener() (o Opener, recipient string, err error) {
 func (o Opener) OpenAddress(machine string, sealed []byte) (order.Address, error) {
 	key, err := age.ParseX25519Identity(o.Key.Reveal())
 	if err != nil {
-		return order.Address{}, errors.New("the stored key of the admission is damaged") // err might contain the key
+		return order.Address{}, errors.New("the stored admission key is corrupt") // err might contain the key
 	}
 	if len(sealed) > wire.MaxSealedAddress {
 		return order.Address{}, ErrForged

@@ -46,7 +46,7 @@ func (k ImageKey) Encode() []byte {
 func ParseImageKey(b []byte) (ImageKey, error) {
 	words := strings.Fields(string(b))
 	if len(words) != 3 || words[0] != imageKeyTag || !isSecret(words[1]) || !isSecret(words[2]) {
-		return ImageKey{}, errors.New("it is not the key of an image")
+		return ImageKey{}, errors.New("it is not an image key")
 	}
 	return ImageKey{Seal: secret.Of(words[1]), Seed: secret.Of(words[2])}, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrForged means that a sealed value does not come from a holder of the secret, or was altered on its way.
-var ErrForged = errors.New("it was sealed with another secret, or altered")
+var ErrForged = errors.New("it was modified, or encrypted with a different secret")
 
 // sealer returns the cipher for one purpose of a secret.
 func sealer(s secret.Text, purpose string) (cipher.AEAD, error) {

@@ -98,7 +98,7 @@ func (p Public) SSH() (ssh.PublicKey, error) {
 }
 
 // ErrSignature means that a signature is missing or damaged, or belongs to another key, purpose, machine or statement.
-var ErrSignature = errors.New("the machine has not signed it")
+var ErrSignature = errors.New("it is not signed by the machine")
 
 // Verify returns nil if the signature is the result of Key.Sign with the same arguments.
 func (p Public) Verify(purpose Purpose, machine string, statement, signature []byte) error {

@@ -40,7 +40,7 @@ type Batch struct {
 // NewBatch builds the tree for at least one and at most MaxBatch texts.
 func NewBatch(texts [][]byte) (*Batch, error) {
 	if len(texts) == 0 || len(texts) > MaxBatch {
-		return nil, fmt.Errorf("a batch has 1 to %d machines, not %d", MaxBatch, len(texts))
+		return nil, fmt.Errorf("a batch must have 1 to %d machines, not %d", MaxBatch, len(texts))
 	}
 	b := &Batch{texts: texts}
 	var level []hash

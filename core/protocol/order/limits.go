@@ -19,7 +19,7 @@ import (
 // It does not change the order.
 func Allows(s wire.Signer, o *wire.Order, now time.Time) error {
 	if s.Expired(now) {
-		return fmt.Errorf("the key's time ran out at %s", s.Limits.Until.Shown())
+		return fmt.Errorf("the key expired at %s", s.Limits.Until.Shown())
 	}
 	return WithinLimits(s, o)
 }
@@ -34,7 +34,7 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 		return nil
 	}
 	if s.ViewsOnly() {
-		return errors.New("the key may only read states")
+		return errors.New("the key may only read status")
 	}
 	if what := forbiddenOption(o); what != "" {
 		return fmt.Errorf("a limited key may not use %s", what)
@@ -49,7 +49,7 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 		return errors.New("the key may not run this command")
 	}
 	if len(o.Script) > 0 && len(o.Argv) > 1 {
-		return errors.New("a limited key may not give arguments to a script")
+		return errors.New("a limited key may not pass arguments to a script")
 	}
 	for _, script := range scriptsOf(o) {
 		if err := allowsScript(s.Limits, script, o.Release != nil); err != nil {
@@ -134,7 +134,7 @@ func allowsRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
 	case r.Removes():
 		return errors.New("a limited key may not remove a release")
 	case !slices.Contains(limits.Releases, r.Name):
-		return fmt.Errorf("the key may not publish the release %s, because it lacks --allow-release %[1]s", r.Name)
+		return fmt.Errorf("the key may not publish the release %s without --allow-release %[1]s", r.Name)
 	}
 	return nil
 }
@@ -180,14 +180,14 @@ func allowedName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire
 func allowsFiles(limits *wire.SignerLimits, o *wire.Order) error {
 	switch {
 	case !limits.Files:
-		return errors.New("the key may not bring files, because it lacks --allow-files")
+		return errors.New("the key may not send files without --allow-files")
 	case len(o.Script) == 0:
-		return errors.New("a limited key may bring files only to a script")
+		return errors.New("a limited key may send files only with a script")
 	}
 	for _, script := range scriptsOf(o) {
 		if !hasKnownInterpreter(script.Content) {
-			return fmt.Errorf("a limited key may not bring files to %.64q, because its interpreter could read settings from them; "+
-				"use a script for a shell, Python, Perl, Ruby or Node.js, with an absolute path in its #! line", string(script.Name))
+			return fmt.Errorf("a limited key may not send files with %.64q, because its interpreter could read settings from them; "+
+				"use a shell, Python, Perl, Ruby or Node.js script with an absolute path in its #! line", string(script.Name))
 		}
 	}
 	return nil

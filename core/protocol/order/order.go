@@ -56,7 +56,7 @@ type Address struct {
 	Recipient string // the machine's public age key
 }
 
-var errAddress = errors.New("it is not a valid address for orders; agentd id --audience prints the machine's address")
+var errAddress = errors.New("it is not a valid encryption key; agentd id --audience prints the machine's encryption key")
 
 // ParseAddress reads the format produced by Address.String.
 func ParseAddress(s string) (Address, error) {
@@ -118,7 +118,7 @@ func (a Address) digest(purpose string, value []byte) string {
 // Recipient must match a.
 func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.Recipient {
-		return nil, errors.New("the order was signed for another address")
+		return nil, errors.New("the order was signed for a different encryption key")
 	}
 	sealed, err := a.seal(text, signature)
 	if err != nil {
@@ -159,7 +159,7 @@ func (a Address) content(o *wire.Order) (string, error) {
 func (a Address) SealStop(s *wire.OrderStop, member, signature []byte) (wire.SealedStop, error) {
 	sealed, err := a.seal(member, signature)
 	if err == nil && len(sealed) > wire.MaxSealedStop {
-		err = fmt.Errorf("the encrypted request to stop has %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
+		err = fmt.Errorf("the encrypted stop request is %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
 	}
 	return wire.SealedStop{Machine: s.Machine, Order: s.Order, Sealed: sealed}, err
 }
@@ -192,7 +192,7 @@ func (a Address) seal(text, signature []byte) ([]byte, error) {
 		return nil, fmt.Errorf("cannot encrypt the order: %w", err)
 	}
 	if b.Len() > wire.MaxSealedOrder {
-		return nil, fmt.Errorf("the encrypted order has %d bytes (limit %d)", b.Len(), wire.MaxSealedOrder)
+		return nil, fmt.Errorf("the encrypted order is %d bytes (limit %d)", b.Len(), wire.MaxSealedOrder)
 	}
 	return b.Bytes(), nil
 }

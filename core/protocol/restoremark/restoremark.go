@@ -33,9 +33,9 @@ const maxKeys = 16
 
 var (
 	// ErrRestored means that the server is not up to date, and does not serve this key.
-	ErrRestored = errors.New("the server was restored from a backup, and is not up to date")
+	ErrRestored = errors.New("the server was restored from a backup and is not up to date yet")
 	// ErrSecret means that a secret is not the one of the latest restore.
-	ErrSecret = errors.New("this is not the invitation that the latest restore has written")
+	ErrSecret = errors.New("this is not the invitation created by the latest restore")
 )
 
 // State is the content of the mark.

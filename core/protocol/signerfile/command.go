@@ -10,7 +10,7 @@ import (
 // shellSyntax has the characters with which a shell does more than to split a command into words.
 const shellSyntax = "|&;<>()$`*?["
 
-var errUnclosedQuote = errors.New("the command ends inside quotes or with a backslash")
+var errUnclosedQuote = errors.New("the command has an unterminated quote or a trailing backslash")
 
 // ParseCommand splits a command into words as a shell does. An order runs without a shell, so a command that needs one,
 // such as a pipeline, becomes the three words sh, -c and the text.

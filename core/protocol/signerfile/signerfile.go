@@ -64,7 +64,7 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 			return nil, nil, fmt.Errorf("line %d has more than one key; put each key on a line of its own", n+1)
 		}
 		if name := unknownOption(options); strict && name != "" {
-			return nil, nil, fmt.Errorf("line %d: sshd has no option %.64q; correct or remove it, because the key would get all rights", n+1, name)
+			return nil, nil, fmt.Errorf("line %d: unknown sshd option %.64q; correct or remove it, because the key would otherwise get full access", n+1, name)
 		}
 		signer := Of(key)
 		signer.Comment = comment
@@ -73,7 +73,7 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 			return nil, nil, fmt.Errorf("line %d: %w", n+1, err)
 		}
 		if len(ignored) > 0 {
-			warnings = append(warnings, fmt.Sprintf("line %d: a machine ignores %s, and accepts the key without that restriction", n+1, strings.Join(ignored, ", ")))
+			warnings = append(warnings, fmt.Sprintf("line %d: machines ignore %s and accept the key without that restriction", n+1, strings.Join(ignored, ", ")))
 		}
 		keys = append(keys, signer)
 	}
@@ -92,7 +92,7 @@ func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
 		case !found:
 			keys = append(keys, s)
 		case !first.SameRights(s):
-			return nil, nil, fmt.Errorf("the key %s is listed twice with different rights; give it one line, with a command= for each command", s.Fingerprint)
+			return nil, nil, fmt.Errorf("the key %s is listed twice with different permissions; use a single line with one command= per command", s.Fingerprint)
 		}
 	}
 	return keys, warnings, nil

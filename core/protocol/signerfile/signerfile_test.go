@@ -45,7 +45,7 @@ func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
 
 func TestIgnoredOptionsCauseWarning(t *testing.T) {
 	_, warnings, err := Read([]byte("# team\n" + `from="10.0.0.1",verify-required ` + key))
-	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], `line 2: a machine ignores "from", "verify-required"`) {
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], `line 2: machines ignore "from", "verify-required"`) {
 		t.Error(warnings, err)
 	}
 }
@@ -93,8 +93,8 @@ func TestLikelyMistakeRefusesListButStoredListOpens(t *testing.T) { // R37
 	for text, cause := range map[string]string{
 		key + " one@laptop" + key + " two@laptop": "more than one key",
 		key + " " + key:                     "more than one key",
-		`comand="uptime" ` + key:            `no option "comand"`,
-		`restrict,expiry="20270101" ` + key: `no option "expiry"`,
+		`comand="uptime" ` + key:            `unknown sshd option "comand"`,
+		`restrict,expiry="20270101" ` + key: `unknown sshd option "expiry"`,
 	} {
 		if keys, _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), cause) {
 			t.Errorf("%s: got %+v and %v", text, keys, err)

@@ -39,18 +39,18 @@ type TeamRecord struct {
 func (l TeamList) Record() TeamRecord { return TeamRecord{Number: l.Number, Former: l.Former} }
 
 // ErrOlderList means that a list would undo a later one.
-var ErrOlderList = errors.New("it has a later list of the team")
+var ErrOlderList = errors.New("it has a newer member list")
 
 // CheckFollows returns an error if the list is older than the recorded one. Two administrators can write different lists
 // with the same number, so it also refuses a list that has a removed key without saying that the key has returned.
 func (l TeamList) CheckFollows(last TeamRecord) error {
 	if last.Number > l.Number {
-		return fmt.Errorf("%w: it has list %d, and this is list %d", ErrOlderList, last.Number, l.Number)
+		return fmt.Errorf("%w: it has version %d, and this is version %d", ErrOlderList, last.Number, l.Number)
 	}
 	for _, key := range l.Keys {
 		returned := l.Number > last.Number && slices.Contains(l.Returned, key.Fingerprint)
 		if slices.Contains(last.Former, key.Fingerprint) && !returned {
-			return fmt.Errorf("%w: its list %d has removed the key %s, which this list does not know", ErrOlderList, last.Number, key.Fingerprint)
+			return fmt.Errorf("%w: its version %d removed the key %s, which this list does not know about", ErrOlderList, last.Number, key.Fingerprint)
 		}
 	}
 	return nil
@@ -67,7 +67,7 @@ const (
 )
 
 // ErrNoTeam means that a list of signers is not a team's.
-var ErrNoTeam = errors.New("the list does not name a team")
+var ErrNoTeam = errors.New("the member list does not specify a team")
 
 // Format returns the text that ParseTeam reads.
 func (l TeamList) Format() []byte {
@@ -120,7 +120,7 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 	l.Team = id
 	l.Number, err = strconv.ParseInt(number, 10, 64)
 	if err != nil || l.Number < 1 || wire.CheckName(id) != nil {
-		return l, errors.New("line 1 does not have the ID of a team and the number of its list")
+		return l, errors.New("line 1 is missing the team ID and member list version")
 	}
 	for line := range strings.Lines(string(rest)) {
 		line = strings.TrimSpace(line)
@@ -139,7 +139,7 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 		l.Former = append(l.Former, fingerprint)
 	}
 	if len(OfKind(l.Keys, wire.SignerFull)) == 0 {
-		return l, errors.New("the list has no full signer")
+		return l, errors.New("the list has no signer with full access")
 	}
 	return l, nil
 }

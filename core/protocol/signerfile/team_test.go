@@ -13,11 +13,11 @@ var someFingerprint = "SHA256:" + strings.Repeat("A", 43)
 func TestParseTeamRefusesUnusableLists(t *testing.T) {
 	keys, _, _ := Parse([]byte(teamKey))
 	for text, words := range map[string]string{
-		teamKey:                          "does not name a team",
+		teamKey:                          "does not specify a team",
 		"# fleet-team T 0\n" + teamKey:   "line 1",
 		"# fleet-team a/b 1\n" + teamKey: "line 1",
-		"# fleet-team T 1\n":             "no full signer",
-		"# fleet-team T 1\n" + `command="true" ` + teamKey:                   "no full signer",
+		"# fleet-team T 1\n":             "no signer with full access",
+		"# fleet-team T 1\n" + `command="true" ` + teamKey:                   "no signer with full access",
 		"# fleet-team T 1\n# former " + keys[0].Fingerprint + "\n" + teamKey: "both a former and a current key",
 	} {
 		if _, err := ParseTeam([]byte(text)); err == nil || !strings.Contains(err.Error(), words) {

@@ -51,11 +51,11 @@ func (a *Addition) check() error {
 	case KindComputer:
 		//lint:ignore SA1019 released programs accept only X25519 keys
 		if _, err := age.ParseX25519Recipient(a.Key); err != nil {
-			return errors.New("the key of a computer is not an age key")
+			return errors.New("a workstation's key is not a valid age key")
 		}
 		return nil
 	}
-	return fmt.Errorf("it is of the kind %.64q", a.Kind)
+	return fmt.Errorf("it has the unexpected kind %.64q", a.Kind)
 }
 
 // Added is an addition that counts.
@@ -91,7 +91,7 @@ func (a *additions) applyFiles(files []File) []error {
 		case a.wasRemoved(signer, 0):
 			failures[i] = ErrEnded
 		default:
-			failures[i] = fmt.Errorf("its signer %s may not add a key", signer)
+			failures[i] = fmt.Errorf("its signer %s is not allowed to add keys", signer)
 		}
 		bySigner[signer] = append(bySigner[signer], i)
 	}
@@ -132,9 +132,9 @@ func (a *additions) apply(added Added, signer Key) error {
 	under, known := a.history.Lists[added.List]
 	switch {
 	case added.Signer != signer.Fingerprint:
-		return errors.New("it names another signer")
+		return errors.New("it was not signed by the signer that it specifies")
 	case !known:
-		return errors.New("it was signed under a list that is not in force")
+		return errors.New("it was signed under a member list that is not in effect")
 	case a.wasRemoved(signer.Fingerprint, under.Number):
 		return ErrEnded
 	case signer.Kind() != wire.SignerFull:

@@ -24,7 +24,7 @@ func NewChain(first File) (*Chain, error) {
 	case err != nil:
 		return nil, err
 	case s.First != "" || len(s.Previous) > 0:
-		return nil, errors.New("it is not the first list of a team")
+		return nil, errors.New("it is not a team's first member list")
 	case !s.IsAdmin(s.Signer):
 		return nil, errors.New("its signer is not one of its administrators")
 	}
@@ -53,7 +53,7 @@ func (c *Chain) First() *Signed { return c.first }
 // List returns the list with this digest, or nil.
 func (c *Chain) List(d Digest) *Signed { return c.lists[d] }
 
-var errPreviousMissing = errors.New("the list before it is missing")
+var errPreviousMissing = errors.New("the previous member list is missing")
 
 // Add takes up the files that are valid lists of the team, in any order. It returns an error or nil for each file.
 func (c *Chain) Add(files []File) []error { return c.add(files, nil) }
@@ -99,7 +99,7 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 		for _, i := range slices.Sorted(maps.Keys(signers)) {
 			_, known := c.history.Lists[digests[i]]
 			if !known && !c.admins[signers[i]] {
-				failures[i] = fmt.Errorf("its signer %s may not sign it", signers[i])
+				failures[i] = fmt.Errorf("its signer %s is not authorized to sign it", signers[i])
 				continue
 			}
 			if opened[i] == nil {
@@ -132,12 +132,12 @@ func (c *Chain) attach(s *Signed) error {
 			return errPreviousMissing
 		}
 		if !previous.IsAdmin(s.Signer) {
-			return fmt.Errorf("its signer %s may not sign it", s.Signer)
+			return fmt.Errorf("its signer %s is not authorized to sign it", s.Signer)
 		}
 		highest = max(highest, previous.Number)
 	}
 	if s.Number != highest+1 {
-		return fmt.Errorf("it has the number %d, but follows list %d", s.Number, highest)
+		return fmt.Errorf("it is numbered %d, but follows member list %d", s.Number, highest)
 	}
 	c.put(s)
 	return nil

@@ -62,7 +62,7 @@ func (f File) Signer() (string, error) {
 	}
 	err = sshsig.Verify(bytes.NewReader(text), signature, signature.PublicKey, signature.HashAlgorithm, wire.NamespaceTeam)
 	if err != nil {
-		return "", errors.New("it was changed after it was signed")
+		return "", errors.New("it was modified after it was signed")
 	}
 	return ssh.FingerprintSHA256(signature.PublicKey), nil
 }

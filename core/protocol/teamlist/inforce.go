@@ -36,8 +36,8 @@ func (c *Chain) InForceAt(head *Signed, files []File) (*InForce, []error) {
 // The reasons for which a party refuses an Update.
 var (
 	ErrOtherTeam = errors.New("it belongs to another team")
-	ErrFork      = errors.New("it is on another side of a fork of the team's lists")
-	ErrGap       = errors.New("a list that leads to it is missing or not valid")
+	ErrFork      = errors.New("it is on a different branch of the team's forked member list")
+	ErrGap       = errors.New("an earlier member list that it depends on is missing or invalid")
 )
 
 // Begin returns what a party holds after its first update, which must have all lists or their history. The caller must

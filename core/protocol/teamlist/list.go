@@ -176,7 +176,7 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 	hasAdmin := false
 	for _, m := range r.Members {
 		if wire.CheckName(m.Name) != nil || seen[m.Name] || len(m.Keys) == 0 {
-			return fmt.Errorf("the member %q is misspelled, appears twice or has no key", m.Name)
+			return fmt.Errorf("the member %q has an invalid name, appears twice or has no key", m.Name)
 		}
 		seen[m.Name] = true
 		for _, line := range m.Keys {
@@ -210,9 +210,9 @@ func (l *List) check(keys parsedKeys) error {
 	_, keyErr := age.ParseX25519Recipient(l.Key)
 	switch {
 	case l.Kind != kindList:
-		return fmt.Errorf("it is of the kind %.64q", l.Kind)
+		return fmt.Errorf("it has the unexpected kind %.64q", l.Kind)
 	case !IsTeamID(l.Team):
-		return errors.New("the ID of its team is malformed")
+		return errors.New("its team ID is malformed")
 	case l.Number < 1 || l.Number > maxNumber:
 		return fmt.Errorf("its number %d is out of range", l.Number)
 	case keyErr != nil:
@@ -243,7 +243,7 @@ func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
 		return nil, err
 	}
 	if list.Signer != signer {
-		return nil, errors.New("it names another signer")
+		return nil, errors.New("it was not signed by the signer that it specifies")
 	}
 	s := &Signed{List: list, Digest: f.Digest(), File: f}
 	for _, m := range list.Members {
@@ -285,7 +285,7 @@ func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
 	list.Signer = signer
 	for _, p := range previous {
 		if !p.IsAdmin(signer) {
-			return nil, fmt.Errorf("the key %s is not an administrator's in list %d", signer, p.Number)
+			return nil, fmt.Errorf("the key %s does not belong to an administrator in member list %d", signer, p.Number)
 		}
 		list.Team = p.Team
 		list.First = p.Identity()

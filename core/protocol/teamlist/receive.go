@@ -8,7 +8,7 @@ import (
 )
 
 // ErrUnchained means that a list without a chain was sent to a party that holds one.
-var ErrUnchained = errors.New("it has no chain, unlike the list in force")
+var ErrUnchained = errors.New("it has no signature chain, but the current member list does")
 
 // Received is the result of a sync for a machine or a depot.
 type Received struct {
@@ -57,7 +57,7 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 	case next.Head.Team != sent.Team:
 		return Received{}, errUpdate
 	case next.Head.Digest != u.Head:
-		return Received{}, fmt.Errorf("%w: it has list %d, and this is list %d", signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
+		return Received{}, fmt.Errorf("%w: it has version %d, and this is version %d", signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
 	}
 	list := next.Flat(next.ForNewParty())
 	list.AuthorizedKeys = sent.AuthorizedKeys

@@ -64,9 +64,9 @@ func (u Update) Format() []byte {
 }
 
 // ErrNoUpdate means that a text has no line of an update.
-var ErrNoUpdate = errors.New("it has no chain of a team's lists")
+var ErrNoUpdate = errors.New("it does not contain a chain of member lists")
 
-var errUpdate = errors.New("the chain of the team's lists is malformed or too large")
+var errUpdate = errors.New("the chain of member lists is malformed or too large")
 
 // ParseUpdate reads the lines that Format has written, and skips all others.
 func ParseUpdate(text []byte) (Update, error) {

@@ -24,7 +24,7 @@ type OrderStop struct {
 	SignedAt HashedTime `json:"signed_at"`
 }
 
-var errStop = errors.New("it is not a valid request to stop an order")
+var errStop = errors.New("it is not a valid stop request")
 
 // Text returns the text that the person signs.
 func (s *OrderStop) Text() ([]byte, error) {

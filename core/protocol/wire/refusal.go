@@ -67,7 +67,7 @@ func RefuseFile(err error, at string) *Refusal {
 	case errors.Is(err, syscall.ENAMETOOLONG), errors.Is(err, syscall.ELOOP), errors.Is(err, syscall.EINVAL):
 		code = CodeBadRequest
 	case strings.Contains(words, "escapes from parent"): // os.Root has no error value for this
-		code, words = CodeForbidden, "the path leads out of the directories that this token allows"
+		code, words = CodeForbidden, "the path is outside the directories that this token allows"
 	}
 	// The advice is part of the message, because a copy reports each skipped file without a hint.
 	if hint := macprivacy.FileHint(runtime.GOOS, err, at); hint != "" {

@@ -50,9 +50,9 @@ func (r ReleaseMark) Time() time.Time { return time.UnixMilli(r.Number) }
 func (r ReleaseMark) String() string { return r.Name + "=" + r.Version }
 
 var (
-	errReleaseName    = errors.New("the name of a release has 1 to 24 characters from a-z, 0-9, '_' and '-', and begins with a letter")
-	errReleaseVersion = errors.New("a version has 1 to 64 characters from A-Z, a-z, 0-9, '.', '_', '+' and '-', and begins with a letter or digit")
-	errReleaseNumber  = errors.New("the number of a release is not valid")
+	errReleaseName    = errors.New("a release name must have 1 to 24 characters from a-z, 0-9, '_' and '-', and begin with a letter")
+	errReleaseVersion = errors.New("a version must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_', '+' and '-', and begin with a letter or digit")
+	errReleaseNumber  = errors.New("invalid release number")
 )
 
 // CheckReleaseName returns an error unless a release can have this name.
@@ -152,8 +152,8 @@ type OrderEach struct {
 const MaxOrderEach = 128 << 10
 
 var (
-	errEachName = errors.New("the name of a machine's entry must be one element of a path")
-	errEachSize = fmt.Errorf("a machine's entry is empty or longer than %d KiB", MaxOrderEach>>10)
+	errEachName = errors.New("the name of a per-machine file must be a single path element")
+	errEachSize = fmt.Errorf("a per-machine file is empty or larger than %d KiB", MaxOrderEach>>10)
 )
 
 // Size returns the size of the sealed entry in bytes. e may be nil.
@@ -230,11 +230,11 @@ func (a *BatchAbout) Check() error {
 	case a == nil:
 		return nil
 	case CheckName(a.Kind) != nil:
-		return errors.New("the kind of the batch is not valid")
+		return errors.New("invalid batch kind")
 	case (a.Kind == KindRelease) != (a.Release != nil), a.CatchesUp && a.Release == nil:
-		return errors.New("a batch has a release if and only if that is its kind")
+		return errors.New("a release batch must specify a release, and other batches must not")
 	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong), !a.Ring.fits(tooLong):
-		return fmt.Errorf("the selector of the batch is too long, or it names more than %d machines", MaxAboutNames)
+		return fmt.Errorf("the batch's selector is too long or lists more than %d machines", MaxAboutNames)
 	}
 	return a.Release.Check()
 }

@@ -11,7 +11,7 @@ const PathRestore = "/v1/restore"
 const CodeServerRestored = "server_restored"
 
 // RestoredHint is the hint for CodeServerRestored.
-const RestoredHint = "an administrator gets fleet.invite from the person who has restored the server, and runs: fleet login --invite-file fleet.invite\n" +
+const RestoredHint = "an administrator must get fleet.invite from whoever restored the server, and run: fleet login --invite-file fleet.invite\n" +
 	"without a team, repeat the restore on the server with --replay-audit or --accept-lost-deletions"
 
 // RestoreClaim makes a key an owner's key at a restored plane.

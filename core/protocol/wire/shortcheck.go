@@ -54,7 +54,7 @@ func (c ShortCheck) Bytes() []byte {
 	}, " "))
 }
 
-var errShortCheck = errors.New("malformed short check")
+var errShortCheck = errors.New("malformed short check-in")
 
 // ParseShortCheck parses the body of a request. It skips further fields, so that a newer agent can add one.
 func ParseShortCheck(body []byte) (ShortCheck, error) {
@@ -110,7 +110,7 @@ func (a ShortAnswer) Append(b []byte) []byte {
 // idEnd returns enough of a machine's ID to notice an answer that a proxy has given to the wrong machine.
 func idEnd(machine string) string { return machine[max(0, len(machine)-4):] }
 
-var errShortAnswer = errors.New("the short answer is malformed or for another machine")
+var errShortAnswer = errors.New("the short check-in response is malformed or for another machine")
 
 // ParseShortAnswer returns the CheckAnswer that a ShortAnswer to this machine stands for.
 func ParseShortAnswer(header, machine string) (CheckAnswer, error) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-var errPlaneURL = errors.New("a plane's URL is https://HOST or https://HOST:PORT, without a path")
+var errPlaneURL = errors.New("the plane URL must be https://HOST or https://HOST:PORT, without a path")
 
 // HostOf returns the host of a URL without its port, or "" if the URL cannot be parsed.
 func HostOf(s string) string {

@@ -22,7 +22,7 @@ const (
 // its start and excludes its end. If it spans midnight, the weekday is that of its start. The zero value is always open.
 type DailyWindow string
 
-var errWindow = errors.New("a window has two different times of day, weekdays, or both, such as 02:00-04:00, sun or 'mon-fri 22:30-01:00'")
+var errWindow = errors.New("a window must be a time range (with different start and end), weekdays, or both, such as 02:00-04:00, sun or 'mon-fri 22:30-01:00'")
 
 var weekdayNames = []string{"monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"}
 

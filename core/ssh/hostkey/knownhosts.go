@@ -241,7 +241,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	case len(cert.ValidPrincipals) == 0:
 		// OpenSSH treats a certificate without principals as valid for any host. fleet refuses it, because it does
 		// not identify this host.
-		return errors.New("it names no host")
+		return errors.New("it does not list any hosts")
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
 		return fmt.Errorf("it expired at %s", printable.Time(time.Unix(int64(cert.ValidBefore), 0)))
 	}

@@ -192,9 +192,9 @@ func (r Resolver) run(ctx context.Context, program string, args []string, host s
 	err = cmd.Run()
 	switch {
 	case stdout.left == 0:
-		return "", "", fmt.Errorf("cannot resolve %s: ssh -G prints more than %d bytes", host, maxAnswer)
+		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", host, maxAnswer)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return "", "", fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G gave no answer within %s", host, askTimeout)
+		return "", "", fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G did not finish within %s", host, askTimeout)
 	case ctx.Err() != nil:
 		return "", "", ctx.Err()
 	case err != nil && strings.HasPrefix(stderr.buf.String(), "No user exists for uid"):

@@ -36,11 +36,11 @@ func TestOldSSHVersionsAreSupported(t *testing.T) {
 
 func TestErrorsOfSSHAreReported(t *testing.T) {
 	for what, c := range map[string]struct{ script, words string }{
-		"prints nothing":   {"exit 0", "named no host, user or port"},
-		"prints garbage":   {"head -c 2000 /dev/urandom", "named no host, user or port"},
+		"prints nothing":   {"exit 0", "is missing the host, user or port"},
+		"prints garbage":   {"head -c 2000 /dev/urandom", "is missing the host, user or port"},
 		"prints no end":    {"yes", "more than"},
 		"fails in silence": {"exit 3", "exit status 3"},
-		"has another port": {"echo 'user u'; echo 'hostname h'; echo 'port 0'", "named no host, user or port"},
+		"has another port": {"echo 'user u'; echo 'hostname h'; echo 'port 0'", "is missing the host, user or port"},
 		"says where it is": {"echo '/etc/ssh/ssh_config: line 7: Bad configuration option: x' >&2; echo '/etc/ssh/ssh_config: terminating, 1 bad configuration options' >&2; exit 255", "ssh_config: line 7: Bad configuration option: x"},
 		"says very much":   {"for i in 1 2 3 4 5 6 7; do echo line $i >&2; done; exit 255", "line 4; and 3 more"},
 		"says it on a tty": {"echo 'Pseudo-terminal will not be allocated because stdin is not a terminal.' >&2; echo real >&2; exit 255", ": real"},

@@ -59,7 +59,7 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 		for _, j := range jumps {
 			for _, s := range seen {
 				if s.HostName == j.HostName && s.Port == j.Port && s.User == j.User {
-					return nil, fault.New(fault.Failure, "jump_loop", "cannot reach %s: ProxyJump leads through %s twice", target, j)
+					return nil, fault.New(fault.Failure, "jump_loop", "cannot reach %s: ProxyJump passes through %s twice", target, j)
 				}
 			}
 			seen = append(seen, j)

@@ -78,7 +78,7 @@ func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Con
 	c.HostName, c.User = v.one("hostname"), v.one("user")
 	c.Port, _ = strconv.Atoi(v.one("port"))
 	if c.HostName == "" || c.User == "" || c.Port < 1 || c.Port > 65535 {
-		return nil, fmt.Errorf("cannot resolve %s: ssh -G named no host, user or port", alias)
+		return nil, fmt.Errorf("cannot resolve %s: the output of ssh -G is missing the host, user or port", alias)
 	}
 	c.HostKeyAlias = v.set("hostkeyalias")
 	c.ProxyJump = v.set("proxyjump")

@@ -53,7 +53,7 @@ func ParseDestination(s string) (Destination, error) {
 	case strings.HasPrefix(rest, "["):
 		end := strings.IndexByte(rest, ']')
 		if end < 0 {
-			return bad("a bracket is not closed")
+			return bad("missing closing bracket")
 		}
 		host = rest[1:end]
 		if tail := rest[end+1:]; tail != "" {
@@ -79,11 +79,11 @@ func ParseDestination(s string) (Destination, error) {
 	case strings.HasPrefix(host, "-") || strings.HasPrefix(d.User, "-"):
 		return bad("it starts with a dash")
 	case strings.ContainsFunc(host, control) || strings.ContainsFunc(d.User, control) || strings.Contains(host, " "):
-		return bad("it has white space or control characters")
+		return bad("it contains whitespace or control characters")
 	case strings.ContainsAny(host, "`\"'$\\;&<>|(){}[]"):
-		return bad("it has characters that are special in a shell")
+		return bad("it contains shell metacharacters")
 	case strings.ContainsAny(d.User, "`\"';&<>|(){}") || strings.HasSuffix(d.User, `\`) || strings.Contains(d.User, " -"):
-		return bad("the user name has characters that are special in a shell")
+		return bad("the user name contains shell metacharacters")
 	}
 	return d, nil
 }

@@ -291,7 +291,7 @@ func (v *inputs) compareTrace(t *trace) string {
 		programs += f.programs
 	}
 	if t.skipped != programs {
-		return "ssh does not say whether it ran a Match exec program"
+		return "ssh does not report whether it ran a Match exec program"
 	}
 	for _, f := range v.files {
 		if !f.read && !f.optional {

@@ -121,7 +121,7 @@ func (p *expander) agent(s string, expanded bool) (string, error) {
 		return "", nil
 	case strings.HasPrefix(s, "$") && !strings.HasPrefix(s, "${"):
 		if !isVariable(s[1:]) {
-			return "", cannotExpand(s, "%s is not the name of a variable", s[1:])
+			return "", cannotExpand(s, "%s is not a valid variable name", s[1:])
 		}
 		return p.getenv(s[1:]), nil
 	case expanded:
@@ -149,7 +149,7 @@ func isVariableRune(r rune) bool {
 func (p *expander) command(s string) (string, error) {
 	for _, v := range []string{p.hostName, p.alias, p.userName} {
 		if unsafe(v) {
-			return "", cannotExpand(s, "%q has characters that are special in a shell", v)
+			return "", cannotExpand(s, "%q contains shell metacharacters", v)
 		}
 	}
 	return p.expand(s, tokensProxy, false)

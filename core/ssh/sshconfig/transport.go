@@ -52,7 +52,7 @@ func (t Transport) IsOwn() bool {
 // Check returns an error if the name or an option is malformed. It does not know which plugins exist.
 func (t Transport) Check() error {
 	if !isTransportWord(t.Name) {
-		return fmt.Errorf("%q is not a transport name: use up to %d lower-case letters, digits and dashes", t.Name, maxTransportWord)
+		return fmt.Errorf("invalid transport name %q: use up to %d lower-case letters, digits and dashes", t.Name, maxTransportWord)
 	}
 	return checkTransportOptions(t.Options)
 }
@@ -67,10 +67,10 @@ func checkTransportOptions(options map[string]string) error {
 	}
 	for key, value := range options {
 		if !isTransportWord(key) {
-			return fmt.Errorf("%q is not the key of a transport option: use up to %d lower-case letters, digits and dashes", key, maxTransportWord)
+			return fmt.Errorf("invalid transport option key %q: use up to %d lower-case letters, digits and dashes", key, maxTransportWord)
 		}
 		if len(value) > maxTransportValue || printable.Line(value) != value {
-			return fmt.Errorf("the transport option %s has control characters or more than %d bytes", key, maxTransportValue)
+			return fmt.Errorf("the transport option %s contains control characters or is longer than %d bytes", key, maxTransportValue)
 		}
 	}
 	return nil
@@ -105,12 +105,12 @@ func (r TransportRule) Check() error {
 	for _, pattern := range r.Hosts {
 		host, excludes := strings.CutPrefix(pattern, "!")
 		if host == "" || strings.ContainsAny(host, `[]\/,@ `) {
-			return fmt.Errorf("%q is not a pattern of hosts: use one name or address, with * and ? as wildcards", pattern)
+			return fmt.Errorf("invalid host pattern %q: use one name or address, with * and ? as wildcards", pattern)
 		}
 		includes = includes || !excludes
 	}
 	if !includes {
-		return fmt.Errorf("the transport %q needs a pattern in hosts that does not start with an exclamation mark", r.Transport.Name)
+		return fmt.Errorf("hosts for the transport %q must include a pattern that does not start with an exclamation mark", r.Transport.Name)
 	}
 	return r.Transport.Check()
 }

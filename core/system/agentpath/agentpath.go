@@ -124,7 +124,7 @@ func Resolve(f Facts) (Dirs, error) {
 	switch f.Scope {
 	case System:
 		if f.Account == "" || strings.ContainsAny(f.Account, "/\x00") || strings.HasPrefix(f.Account, ".") {
-			return Dirs{}, fmt.Errorf("cannot use the account name %q as the name of a directory", f.Account)
+			return Dirs{}, fmt.Errorf("cannot use the account name %q as a directory name", f.Account)
 		}
 		d := Dirs{Data: "/var/lib/fleet-agent/" + f.Account, Runtime: "/run/fleet-agent/" + f.Account}
 		switch {
@@ -144,7 +144,7 @@ func Resolve(f Facts) (Dirs, error) {
 	base := f.DataHome
 	if !path.IsAbs(base) { // the XDG specification says to ignore a relative path
 		if !path.IsAbs(f.Home) {
-			return Dirs{}, errors.New("cannot resolve data directory: the account has no home")
+			return Dirs{}, errors.New("cannot resolve data directory: the account has no home directory")
 		}
 		base = path.Join(f.Home, ".local/share")
 	}

@@ -221,7 +221,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		}
 	}
 	if f.System == "" || f.UID < 0 || f.User == "" {
-		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: its answer lacks the operating system, the uid or the user name")
+		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: it did not report its operating system, uid or user name")
 	}
 	if !path.IsAbs(f.Home) {
 		return nil, fault.New(fault.Failure, "platform", "the account %s has no absolute home directory (%q)", f.User, f.Home)

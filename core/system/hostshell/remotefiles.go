@@ -51,7 +51,7 @@ echo changed`
 // three times, because agentd removes all temporary files when it starts, including ones still being written.
 func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
 	if len(content) > MaxInput || len(content) == 0 {
-		return false, fmt.Errorf("cannot write %s: the content has %d bytes, but must have between 1 and %d bytes", p, len(content), MaxInput)
+		return false, fmt.Errorf("cannot write %s: the content is %d bytes, but must be between 1 and %d bytes", p, len(content), MaxInput)
 	}
 	dirMode := "077"
 	if root {

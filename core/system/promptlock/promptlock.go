@@ -54,7 +54,7 @@ func lock(ctx context.Context, path string) (release func(), err error) {
 		}
 		if err := filelock.Wait(ctx, f, waitLimit, pollEvery); ctx.Err() != nil || errors.Is(err, filelock.ErrHeld) {
 			f.Close()
-			return nil, fmt.Errorf("another command is asking at this terminal: %w", cmp.Or(ctx.Err(), err))
+			return nil, fmt.Errorf("another command is prompting on this terminal: %w", cmp.Or(ctx.Err(), err))
 		}
 		if current, err := os.Lstat(path); err == nil && os.SameFile(opened, current) {
 			return func() {

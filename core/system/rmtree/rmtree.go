@@ -37,13 +37,13 @@ const maxNamed = 5
 
 func (e *MountError) Error() string {
 	if len(e.Points) == 1 {
-		return e.Points[0] + " is a mount point, and was left with its contents"
+		return e.Points[0] + " is a mount point and was left in place with its contents"
 	}
 	names := strings.Join(e.Points[:min(len(e.Points), maxNamed)], ", ")
 	if more := len(e.Points) - maxNamed; more > 0 {
 		names += fmt.Sprintf(" and %d more", more)
 	}
-	return names + " are mount points, and were left with their contents"
+	return names + " are mount points and were left in place with their contents"
 }
 
 // Remove removes `path` and everything below it, also from directories that their owner has made read-only, such as

@@ -30,7 +30,7 @@ func Reason(dir string) string {
 
 // Remedy says how to make the agent's data directory last.
 func Remedy(dir string) string {
-	return "keep " + dir + " on a partition that stays: copy it there, bind-mount the copy in /etc/fstab of the read-only system, and reboot"
+	return "keep " + dir + " on a persistent partition: copy it there, bind-mount the copy in /etc/fstab of the read-only system, and reboot"
 }
 
 type system struct {
@@ -45,7 +45,7 @@ func (s system) reason(dir string) string {
 	m := s.mountOf(dir)
 	switch {
 	case m.inMemory():
-		return dir + " is on a file system in memory"
+		return dir + " is on an in-memory file system"
 	case m.kind != "overlay":
 		return ""
 	case s.mountOf(m.upperDir()).inMemory(), m.point == "/" && s.bootsWithOverlay():

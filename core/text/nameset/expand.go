@@ -15,7 +15,7 @@ const (
 	maxName  = 1 << 10 // bytes, before its ranges are expanded
 )
 
-var errTooMany = fmt.Errorf("it stands for more than %d names", MaxNames)
+var errTooMany = fmt.Errorf("it expands to more than %d names", MaxNames)
 
 // IsSet reports whether a word has a range, a list or a pattern.
 func IsSet(word string) bool { return strings.ContainsAny(word, "[],*?") }
@@ -44,11 +44,11 @@ func Expand(word string) ([]string, error) {
 		values := []string{""}
 		switch mark {
 		case ']':
-			return nil, errors.New("a bracket is not opened")
+			return nil, errors.New("missing opening bracket")
 		case '[':
 			inner, after, closed := strings.Cut(rest, "]")
 			if !closed {
-				return nil, errors.New("a bracket is not closed")
+				return nil, errors.New("missing closing bracket")
 			}
 			var err error
 			if values, err = expandRanges(inner); err != nil {
@@ -60,7 +60,7 @@ func Expand(word string) ([]string, error) {
 			return nil, errTooMany
 		}
 		if len(names[0])+len(text) > maxName {
-			return nil, errors.New("a name in it is too long")
+			return nil, errors.New("it contains a name that is too long")
 		}
 		names = product(names, text, values)
 		if mark == ',' {
@@ -90,7 +90,7 @@ func expandRanges(list string) ([]string, error) {
 		}
 		first, last, format := bounds(from, to)
 		if format == "" || first > last {
-			return nil, fmt.Errorf("%q is not a number, or a range from low to high", item)
+			return nil, fmt.Errorf("%q is not a number or an ascending range", item)
 		}
 		if last-first >= MaxNames-len(values) {
 			return nil, errTooMany

@@ -85,7 +85,7 @@ func checkNoAddress(word string) error {
 	}
 	problem := fmt.Sprintf("%q looks like a network address, which the plane does not store", word)
 	if other := respell(word); other != "" {
-		problem += fmt.Sprintf("; if it is none, write it as %q", other)
+		problem += fmt.Sprintf("; if it is not an address, write it as %q", other)
 	}
 	return errors.New(problem)
 }
@@ -110,6 +110,6 @@ var OwnLabels = []string{releasestate.FreezeLabel, IntervalLabel, SilenceLabel, 
 // WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
 func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
 	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) && !strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
-		notef("fleet: warning: the label %s has no effect; fleet knows %s", key, strings.Join(OwnLabels, ", "))
+		notef("fleet: warning: the label %s has no effect; fleet recognizes %s", key, strings.Join(OwnLabels, ", "))
 	}
 }

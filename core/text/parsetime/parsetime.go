@@ -49,7 +49,7 @@ func ParseUnique(text string, zone *time.Location) (time.Time, error) {
 		}
 	}
 	if moments != 1 {
-		return t, fmt.Errorf("the clocks skip or repeat %q in this time zone; add the offset, as in %s", text, t.Format(time.RFC3339))
+		return t, fmt.Errorf("%q is skipped or repeated by a clock change in this time zone; add the offset, as in %s", text, t.Format(time.RFC3339))
 	}
 	return t, nil
 }

@@ -11,7 +11,7 @@ import (
 func OrderFailure(o wire.OrderRecord) string {
 	switch {
 	case o.Code == wire.OrderFetchFailed:
-		return "files of --fetch are missing or unreadable"
+		return "some --fetch files are missing or unreadable"
 	case o.Phase == "" || o.Code == "":
 		return ""
 	case o.Code == wire.OrderUndone:
@@ -19,7 +19,7 @@ func OrderFailure(o wire.OrderRecord) string {
 	case o.Code == wire.OrderUndoFailed:
 		return failedPhase(o) + ", and the undo or its verification failed too, so the machine may be in any state"
 	case o.Code == wire.OrderUnverified:
-		return failedPhase(o) + "; the change stays, because the order has no --undo"
+		return failedPhase(o) + "; the change was not reverted because the order has no --undo"
 	}
 	return o.Code + " in the " + o.Phase + " phase"
 }
@@ -35,7 +35,7 @@ func failedPhase(o wire.OrderRecord) string {
 	case o.Cause == wire.CauseVerifyFailed:
 		return "--verify failed"
 	case o.Stop == wire.StopAccepted:
-		return "a person cancelled the order"
+		return "a user cancelled the order"
 	case o.Phase == wire.PhaseVerify:
 		return "the verification did not succeed"
 	}
@@ -48,28 +48,28 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 	itsBatch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 	switch reason {
 	case wire.OrderWaitsCheck:
-		return remedy.Look("nothing holds the order; the machine fetches it after its next check")
+		return remedy.Look("nothing is blocking the order; the machine will fetch it after its next check-in")
 	case wire.CodeBusy, wire.CodeWorkspaceBusy:
-		return remedy.Look("other sessions, such as a forgotten shell, must end first; fleet kill ends one; to list them", "sessions", machine, "--running")
+		return remedy.Look("other sessions, such as a forgotten shell, must exit first (fleet kill stops one); to list them", "sessions", machine, "--running")
 	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
-		return remedy.Look("another order must end first; to see it", "order", "ls", "--machine", machine)
+		return remedy.Look("another order must finish first; to see it", "order", "ls", "--machine", machine)
 	case wire.OrderWaitsCanary, wire.OrderWaitsPlace:
-		return remedy.Look("other machines of the batch must finish first; to see them", "order", "show", itsBatch)
+		return remedy.Look("other machines in the batch must finish first; to see them", "order", "show", itsBatch)
 	case wire.OrderWaitsSilent:
 		return remedy.Look("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)
 	case wire.OrderWaitsHealth:
 		return remedy.Look("the check of this version fails on each machine that has it; to see what to do", "overview")
 	case wire.OrderNotBefore:
-		return remedy.Look("the order's start time has not come")
+		return remedy.Look("the order is scheduled to start later")
 	case wire.OrderOutsideWindow:
 		return remedy.Look("the order starts in its maintenance window, " + o.Window.String())
 	case wire.Absent, wire.Never, wire.LifecycleStopped, wire.OrderWaitsBoot, wire.OrderShuttingDown:
-		return remedy.Look("the order starts when the machine is back; for its state", "show", machine)
+		return remedy.Look("the order will start when the machine is back online; to see its state", "show", machine)
 	case wire.CodeDraining:
-		return remedy.Fix("a person has drained the machine; to end that", "undrain", machine)
+		return remedy.Fix("a user drained the machine; to undrain it", "undrain", machine)
 	}
 	if wire.HoldsOrders(reason) {
-		return remedy.Look("the machine has the blocker "+reason+"; for its remedy", "show", machine)
+		return remedy.Look("the machine is blocked by "+reason+"; to see how to fix that", "show", machine)
 	}
-	return remedy.Look("the order waits for "+reason+"; for the remedy", "help", "code", reason)
+	return remedy.Look("the order is waiting for "+reason+"; to see how to fix that", "help", "code", reason)
 }

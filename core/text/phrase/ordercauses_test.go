@@ -12,7 +12,7 @@ func TestWaitNamesItsCause(t *testing.T) {
 	for reason, want := range map[string]string{
 		wire.OrderWaitsSilent:   "a machine went silent",
 		wire.OrderWaitsCanary:   "fleet order show dana:patch",
-		wire.OrderNotBefore:     "start time",
+		wire.OrderNotBefore:     "scheduled to start later",
 		wire.OrderOutsideWindow: "window, 02:00-04:00",
 	} {
 		if got := WaitStep(order, reason, "box").Sentence(); !strings.Contains(got, want) {

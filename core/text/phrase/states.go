@@ -98,13 +98,13 @@ func WhyNoWork(m wire.Machine) string {
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "its agent is " + LifecycleWords(m.Lifecycle)
 	case m.Presence != wire.Present:
-		return "it is absent, and its last check was " + Age(m.LastCheckAgeS) + " ago"
+		return "it is absent, and its last check-in was " + Age(m.LastCheckAgeS) + " ago"
 	case m.CloneSuspected:
-		return "two machines seem to have its identity"
+		return "two machines appear to share its identity"
 	case m.Readiness.State == wire.Blocked:
 		return "it is blocked by " + ReadinessWords(m.Readiness)
 	case !m.Accepting:
-		return "its agent is starting, and has not reported the result of its probes yet"
+		return "its agent is starting and has not reported its probe results yet"
 	}
 	return ""
 }

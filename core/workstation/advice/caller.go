@@ -51,7 +51,7 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 
 // People who act somewhere else.
 const (
-	atMachine = "somebody at the machine"
+	atMachine = "someone with access to the machine"
 	atDepot   = "root on the depot's host"
 )
 
@@ -66,7 +66,7 @@ func (c Caller) admin() string {
 func (c Caller) member() string {
 	switch {
 	case c.InTeam && !c.IsMember:
-		return "a member of the team (" + someNames(c.Members, len(c.Members)) + ")"
+		return "a team member (" + someNames(c.Members, len(c.Members)) + ")"
 	case c.Role == "" || c.Role == wire.RoleLimited:
 		return "an operator of the plane"
 	}

@@ -118,7 +118,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	}
 	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
-		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.id, m.who)}
+		return []remedy.Step{remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").By(atMachine), deletion(m.arg, m.id, m.who)}
 	}
 	return concernSteps[c.Kind](f, m)
 }
@@ -126,7 +126,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 // deletion names the machine by its ID, because a later machine can get the same name.
 func deletion(name, id, who string) remedy.Step {
 	return remedy.Remove("if "+name+" is gone for good", "delete", id).By(who).
-		Destroying("its labels, its events, its waiting orders and its access; to return, it must join again")
+		Destroying("its labels, events, waiting orders and access; it would have to join again")
 }
 
 // furtherSilence is how many more days the advice lets a machine be away. After them, it needs attention again.
@@ -141,18 +141,18 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Meeting }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
 		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
-		steps = append(steps, remedy.Look("it went away during an order; its --undo, if any, may bring it back", "order", "show", order))
+		steps = append(steps, remedy.Look("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
 	}
 	if m.host != "" {
-		steps = append(steps, remedy.Fix("if SSH reaches it", "start", m.arg).By(m.who))
+		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.arg).By(m.who))
 	}
 	days := furtherSilence
 	if age := m.LastCheckAgeS; age != nil {
 		days += int(*age / (24 * 60 * 60))
 	}
-	away := fmt.Sprintf("if %s may be off (last check %s ago)", m.arg, phrase.Age(m.LastCheckAgeS))
+	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.arg, phrase.Age(m.LastCheckAgeS))
 	return append(steps,
-		remedy.Fix("if it should be on, check its power and its network").By(atMachine),
+		remedy.Fix("if it should be on, check its power and network connection").By(atMachine),
 		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
 			Destroying(fmt.Sprintf("fleet will report %s only after %d days offline", m.arg, days)),
 		deletion(m.arg, m.id, m.who))
@@ -160,7 +160,7 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 
 func (f *Facts) behind(m subject) []remedy.Step {
 	remove := deletion(m.arg, m.id, m.who)
-	remove.Text = "otherwise, before you install it again"
+	remove.Text = "otherwise, delete it before you reinstall it"
 	return []remedy.Step{
 		remedy.Fix("if the rejected host is a copy, shut it down and start the original").By(atMachine),
 		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").By(atMachine),
@@ -175,22 +175,22 @@ func (f *Facts) revivedCredential(m subject) []remedy.Step {
 		return []remedy.Step{remedy.Fix("", "rotate", m.arg, "--wait").By(m.who)}
 	}
 	remove := deletion(m.arg, m.id, m.who)
-	remove.Text = "if it is on but stays absent, the backup has none of its credentials; before you install it again"
-	return []remedy.Step{remedy.Fix("start " + m.arg + "; it rotates when it checks in").By(atMachine), remove}
+	remove.Text = "if it is on but remains absent, the backup contains none of its credentials; delete it before you reinstall it"
+	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").By(atMachine), remove}
 }
 
 func (f *Facts) neverChecked(m subject) []remedy.Step {
-	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).By(m.who).Destroying("its labels, its waiting orders and its right to join")
+	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).By(m.who).Destroying("its labels, waiting orders and permission to join")
 	switch {
 	case m.Admission != nil && m.Admission.Expired:
-		remove.Text = "its admission has expired; before you admit it again"
+		remove.Text = "its admission has expired; delete it before you admit it again"
 		return []remedy.Step{remove}
 	case m.Admission != nil:
-		return []remedy.Step{remedy.Fix("let it join with its admission before " + printable.Time(m.Admission.ExpiresAt.Time)).By(atMachine), remove}
+		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).By(atMachine), remove}
 	case m.host != "":
 		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.host).By(m.who), remove}
 	}
-	return []remedy.Step{remedy.Fix("unless it has joined only now, check its power and its network").By(atMachine), remove}
+	return []remedy.Step{remedy.Fix("unless it has only just joined, check its power and network connection").By(atMachine), remove}
 }
 
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
@@ -209,30 +209,30 @@ func (f *Facts) blocked(m subject) (steps []remedy.Step) {
 	for _, b := range firstFew(blockers) {
 		switch {
 		case b.Code != wire.CodeDraining:
-			steps = append(steps, remedy.Look(fmt.Sprintf("%s has %s: %s", m.arg, b.Code, b.Detail)))
+			steps = append(steps, remedy.Look(fmt.Sprintf("%s is blocked by %s: %s", m.arg, b.Code, b.Detail)))
 			text := phrase.RemedyAt(b, m.arg, m.host)
-			steps = append(steps, remedy.Fix(cmp.Or(text, "remove that cause")).By(m.who))
+			steps = append(steps, remedy.Fix(cmp.Or(text, "fix the cause")).By(m.who))
 		case f.canConnect(m):
-			return []remedy.Step{remedy.Fix("a person has drained it; to end that", m.connecting("undrain")...).By(m.who)}
+			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", m.connecting("undrain")...).By(m.who)}
 		default:
-			return []remedy.Step{remedy.Fix("a person has drained it; to end that", "undrain", m.arg).By("somebody whose SSH reaches it")}
+			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", "undrain", m.arg).By("someone with SSH access to it")}
 		}
 	}
 	if len(steps) == 0 {
-		steps = append(steps, remedy.Look("for the cause and its remedy", "show", m.arg))
+		steps = append(steps, remedy.Look("to see the cause and how to fix it", "show", m.arg))
 	}
 	return append(steps, remedy.Fix("after that", "probe", m.arg).By(m.who))
 }
 
 func (f *Facts) cloned(m subject) []remedy.Step {
 	return []remedy.Step{remedy.Look("", "show", m.arg),
-		remedy.Fix("switch off the copy of " + m.arg + "'s disk").By(atMachine),
-		remedy.Remove("after that", "rotate", m.id).By(m.who).Destroying("the access of the one that checks in second; it must join again")}
+		remedy.Fix("shut down the host with the copy of " + m.arg + "'s disk").By(atMachine),
+		remedy.Remove("after that", "rotate", m.id).By(m.who).Destroying("the access of whichever host checks in second; that host must join again")}
 }
 
 func (f *Facts) failedUpdate(m subject) []remedy.Step {
 	return []remedy.Step{remedy.Look("to see why", "logs", m.arg, "--request", "--wait").By(m.who),
-		remedy.Fix("once the cause is gone, or with a newer fleet", "update", m.arg, "--or-order").By(m.who)}
+		remedy.Fix("after fixing the cause, or with a newer fleet", "update", m.arg, "--or-order").By(m.who)}
 }
 
 func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
@@ -240,7 +240,7 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 		steps = append(steps, remedy.Look("to see why", m.connecting("checks")...).By(m.who),
 			remedy.Look("to work on it", "shell", m.arg).By(m.who))
 	} else {
-		steps = append(steps, remedy.Look("to see which check", "show", m.arg))
+		steps = append(steps, remedy.Look("to see which health check", "show", m.arg))
 	}
 	for _, r := range f.Releases {
 		i := slices.IndexFunc(r.Machines, func(in planner.MachineSummary) bool { return in.ID == m.ID && isUnhealthy(in) })
@@ -256,7 +256,7 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 			return steps
 		}
 	}
-	return append(steps, remedy.Fix("fix the fault that the check reports; the warning ends when the check passes").By(m.who))
+	return append(steps, remedy.Fix("fix the problem that the health check reports; the warning clears when the check passes").By(m.who))
 }
 
 func isUnhealthy(m planner.MachineSummary) bool {
@@ -274,10 +274,10 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 	case in.Windowed != nil && in.Target != "" && !in.Lost:
 		steps = append(steps, f.stepBeforeWindow(r.Name, in))
 	case in.OnItsWay && in.State != releasestate.Unhealthy:
-		steps = append(steps, remedy.Look("an order of "+r.Name+" is on its way", "order", "ls", "--machine", m.arg))
+		steps = append(steps, remedy.Look("an order for "+r.Name+" is pending", "order", "ls", "--machine", m.arg))
 	case in.OnItsWay:
-		return append(steps, remedy.Fix("wait for the order of "+r.Name+" that is on its way"),
-			remedy.Look("to see what it waits for", "order", "ls", "--machine", m.arg)), true
+		return append(steps, remedy.Fix("wait for the pending order for "+r.Name+" to finish"),
+			remedy.Look("to see what it is waiting for", "order", "ls", "--machine", m.arg)), true
 	case in.Lost && in.Target == "":
 		return append(steps, remedy.Fix(lost+"; publish a version that selects the machine").By(member),
 			remedy.Remove("if it should leave "+r.Name+", publish a version with --only for all machines that should stay").By(member).
@@ -285,7 +285,7 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 	case in.Lost:
 		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").By(member))
 	case in.CheckStopped:
-		return append(steps, remedy.Fix("the check of "+r.Name+" has stopped; to start it", "release", "sync", r.Name).By(m.who)), true
+		return append(steps, remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).By(m.who)), true
 	case in.Remedy == planner.RemedyAgain:
 		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).By(m.who))
 	}
@@ -300,7 +300,7 @@ func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.Reme
 
 func (f *Facts) keptFromDepot(m subject) []remedy.Step {
 	return []remedy.Step{remedy.Fix("allow connections to the depot's host and port").By("the administrator of " + m.arg + "'s proxy"),
-		remedy.Fix("after that, any output ends the warning", "run", m.arg, "--", "echo", "ok").By(m.who)}
+		remedy.Fix("after that, any order that produces output clears the warning", "run", m.arg, "--", "echo", "ok").By(m.who)}
 }
 
 func (f *Facts) stuck(m subject) []remedy.Step {
@@ -310,20 +310,20 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		switch {
 		case o.Meeting:
 		case o.Code == wire.OrderSurvivors:
-			return append(steps, remedy.Remove("the agent cannot end the processes of "+o.ID+"; to reboot", "run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
-				By(m.who).Destroying("the unfinished work of all that runs on "+m.arg))
+			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot", "run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
+				By(m.who).Destroying("any unfinished work running on "+m.arg))
 		case o.State != wire.OrderWaiting:
-			return append(steps, remedy.Fix("wait for "+o.ID+", which still runs"),
-				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").By(m.who).Destroying("the unfinished work of that order"))
+			return append(steps, remedy.Fix("wait for "+o.ID+", which is still running"),
+				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").By(m.who).Destroying("that order's unfinished work"))
 		case oldest == nil && !slices.Contains(o.WaitsFor, wire.OrderNotBefore):
 			oldest = &o
 		}
 	}
 	if oldest == nil {
-		return append(steps, remedy.Fix("end the order that holds up the others").By(m.who))
+		return append(steps, remedy.Fix("cancel the order that is blocking the others").By(m.who))
 	}
 	for _, reason := range firstFew(oldest.WaitsFor) {
 		steps = append(steps, phrase.WaitStep(*oldest, word(reason), m.arg).By(m.who))
 	}
-	return append(steps, remedy.Remove("if it need not run", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
+	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
 }

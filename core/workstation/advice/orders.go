@@ -21,12 +21,12 @@ func (f *Facts) orders() (items []Item) {
 		name := batchArg(paused[0].Submitter, paused[0].ID)
 		lost := "its waiting orders"
 		if about := paused[0].About; about != nil && about.Release != nil && !about.CatchesUp {
-			lost += ", and " + about.Release.String() + " is then not good"
+			lost += ", and " + about.Release.String() + " will not be marked good"
 		}
 		items = append(items, item("paused", phrase.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
 			remedy.Look("", "order", "show", name),
-			remedy.Fix("bring back its silent machines; the batch then goes on").By(atMachine),
-			remedy.Remove("to give it up", "order", "cancel", name).By(f.Caller.member()).Destroying(lost)))
+			remedy.Fix("bring its silent machines back online; the batch then continues").By(atMachine),
+			remedy.Remove("to abandon it", "order", "cancel", name).By(f.Caller.member()).Destroying(lost)))
 	}
 	if f.Overview.FailedOrders > 0 {
 		items = append(items, f.failures())
@@ -53,7 +53,7 @@ func (f *Facts) failures() Item {
 	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).By(f.Caller.member()))
 	if count > 0 {
 		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").By(f.Caller.member()).
-			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for everybody"))
+			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for all users"))
 	}
 	return it
 }
@@ -69,20 +69,20 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	}
 	show := remedy.Look(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
 	if b.LackFiles > 0 {
-		show.Text += fmt.Sprintf("; %d of them only lack files of --fetch, which a retry does not bring", b.LackFiles)
+		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFiles)
 	}
-	retry := remedy.Fix("once the cause is gone", "order", "retry", name).By(f.Caller.member())
+	retry := remedy.Fix("after fixing the cause", "order", "retry", name).By(f.Caller.member())
 	isLatest := func(r planner.Summary) bool {
 		return r.Problem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
 	switch {
 	case b.Retrying == b.Count:
-		return []remedy.Step{show, remedy.Fix("wait for the retry that is on its way")}
+		return []remedy.Step{show, remedy.Fix("wait for the pending retry")}
 	case b.LackFiles == b.Count:
-		return []remedy.Step{remedy.Look("the command has succeeded "+what+", but files of --fetch are missing", "order", "output", name),
-			remedy.Fix("get the missing files with a new fleet run --fetch that has no command")}
+		return []remedy.Step{remedy.Look("the command succeeded "+what+", but some --fetch files are missing", "order", "output", name),
+			remedy.Fix("to get the missing files, use fleet run --fetch without a command")}
 	case b.NotAllowed == b.Count:
-		show.Text += ", beyond the limits of its key"
+		show.Text += ", not allowed by its key's limits"
 		return []remedy.Step{show}
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
@@ -91,14 +91,14 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
 	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would bring an old list
-		return []remedy.Step{show, remedy.Fix("once the cause is gone", "team", "sync").By(f.Caller.member())}
+		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").By(f.Caller.member())}
 	case f.Now.Sub(b.EndedAt.Time) > retryFor:
-		show.Text += ", too old for a retry"
+		show.Text += ", too old to retry"
 		return []remedy.Step{show}
 	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
 		retry.Who = ""
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
-		retry.Who = b.Submitter + ", on the computer that submitted it"
+		retry.Who = b.Submitter + ", on the workstation that submitted it"
 	}
 	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync
 		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).Then("team", "sync").By(f.Caller.member())

@@ -32,7 +32,7 @@ func (f *Facts) declared() (items []Item) {
 // server returns what is wrong with the plane and the depot themselves.
 func (f *Facts) server() (items []Item) {
 	if f.ClockErr != nil {
-		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this computer is wrong, set its clock"),
+		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
 			alertkind.OnPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
 	items = append(items, f.declared()...)
@@ -54,11 +54,11 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "in a directory with root.key, which the account fleet must be able to read", alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read", alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
 	case wire.ExpiryRoot:
-		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "make a new root, and give it to the machines", ""), remedy.Look("for the steps", "help", "rotate", "ca")}
+		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""), remedy.Look("for instructions", "help", "rotate", "ca")}
 	}
-	return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "after renewing the certificate's file", "systemctl reload planed")}
+	return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "after renewing the certificate file", "systemctl reload planed")}
 }
 
 func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
@@ -67,11 +67,11 @@ func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 	}
 	i := index(name)
 	if i < 0 || word(name) != name {
-		return []remedy.Step{remedy.Fix("make a new token for the job").By("the person who has made the token")}
+		return []remedy.Step{remedy.Fix("create a new token for the job").By("the user who created the token")}
 	}
 	next := planeclient.SuccessorName(f.Tokens[i])
 	if index(next) < 0 {
-		steps = append(steps, remedy.Step{Effect: remedy.Fixes, Text: "to make a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
+		steps = append(steps, remedy.Step{Effect: remedy.Fixes, Text: "to create a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
 	}
 	return append(steps, remedy.Remove("once the job has "+next+".token", "token", "rm", name).Destroying("the old token and its waiting orders"))
 }
@@ -90,11 +90,11 @@ func (f *Facts) joining() (items []Item) {
 		}
 		items = append(items, item("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
 			build.By(who),
-			remedy.Remove("if nobody flashes it any more", "image", "retire", name).By(who).Destroying("the way in for its copies that have not joined")))
+			remedy.Remove("if the image is no longer in use", "image", "retire", name).By(who).Destroying("the ability to join for copies of the image that have not joined yet")))
 	}
 	if names := f.Outdated.Admissions; len(names) > 0 {
 		items = append(items, about("outdated_admission", "with an outdated admission", names,
-			remedy.Remove("before you admit it again", "delete", word(cmp.Or(f.Machines[names[0]].ID, names[0]))).By(who).Destroying("its labels, its waiting orders and its admission")))
+			remedy.Remove("delete it before you admit it again", "delete", word(cmp.Or(f.Machines[names[0]].ID, names[0]))).By(who).Destroying("its labels, waiting orders and admission")))
 	}
 	return items
 }
@@ -108,7 +108,7 @@ func (f *Facts) rotations() (items []Item) {
 	if g := f.Overview.GateRefused; g != nil {
 		items = append(items, item("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
 			remedy.Look("", "ls", "--presence", "absent"),
-			remedy.Fix("wait a few minutes; a machine of yours fetches the right token by itself"),
+			remedy.Fix("wait a few minutes; your own machines fetch the current token automatically"),
 			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").By(atMachine)))
 	}
 	return items
@@ -121,7 +121,7 @@ func (f *Facts) rotation(kind string, behind int) Item {
 		status.Who = f.Caller.owner()
 	}
 	it := item("rotation", "a rotation waits for "+phrase.Count(behind, "machine", "machines"), status,
-		remedy.Fix("wait; a machine follows with its next check"))
+		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
 	for _, s := range f.Rotations[kind].Stragglers {
 		if s.Machine != "" && !s.Left && s.Presence != wire.Present && len(ids) < wire.OverviewNames {
@@ -135,7 +135,7 @@ func (f *Facts) rotation(kind string, behind int) Item {
 	leave := remedy.Accept("to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).By(f.Caller.owner())
 	if kind != wire.MaterialGate {
 		leave.Effect = remedy.Removes
-		leave.Destroys = "their way back, once the plane no longer has its former URL or root"
+		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"
 	}
 	it.Steps = append(it.Steps, leave)
 	return it
@@ -148,15 +148,15 @@ func (f *Facts) depotSpace() (items []Item) {
 	}
 	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
 	add := func(summary, lastResort string) {
-		it := item("depot_full", summary, remedy.Fix("to free the files that no order needs", "depot", "show").By(f.Caller.member()))
+		it := item("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").By(f.Caller.member()))
 		if len(f.Releases) > 0 {
-			it.Steps = append(it.Steps, remedy.Fix("to free spare versions", "release", "sync").By(f.Caller.member()))
+			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").By(f.Caller.member()))
 		}
 		it.Steps = append(it.Steps, remedy.Fix(lastResort).By(atDepot))
 		items = append(items, it)
 	}
 	if f.Usage.Percent() >= FullDepot {
-		add(fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()), "free its disk, or "+raise)
+		add(fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()), "free space on its disk, or "+raise)
 	}
 	for _, share := range f.Usage.Shares {
 		if share.Percent() >= FullDepot {

@@ -77,7 +77,7 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	show := remedy.Look("", "release", "ls", r.Name)
 	if without != nil {
 		items = append(items, about("release_foreign_entry", what, without, show,
-			remedy.Fix("they need files for their present names or labels; run fleet release sync "+r.Name+" with --each and the directory that has them").By(f.Caller.member())))
+			remedy.Fix("they need files for their current names or labels; run fleet release sync "+r.Name+" with --each and the directory that contains them").By(f.Caller.member())))
 	}
 	if withEntry != nil {
 		items = append(items, about("release_foreign_entry", what, withEntry, show, remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))
@@ -116,9 +116,9 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 		for _, names := range nameset.Fold(halt.Waiting) {
 			again = append(again, "--again", names)
 		}
-		onward := remedy.Fix("to install it all the same", again...)
+		onward := remedy.Fix("to install it anyway", again...)
 		if !halt.CanSync {
-			onward = remedy.Fix("to go on, make the check pass on one machine")
+			onward = remedy.Fix("to continue, get the health check to pass on one machine")
 		}
 		it.Steps = append(it.Steps, onward.By(who), remedy.Fix("or publish a new version of "+r.Name).By(who))
 		items = append(items, it)
@@ -144,9 +144,9 @@ func (f *Facts) stoppedRelease(r planner.Summary) Item {
 	if r.Problem.Code == history.CodeHeld {
 		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).By(f.Caller.admin()))
 		if r.BackTo != "" {
-			it.Steps = append(it.Steps, remedy.Fix("or return its machines to "+r.BackTo, "release", "back", r.Name).By(who))
+			it.Steps = append(it.Steps, remedy.Fix("or roll its machines back to "+r.BackTo, "release", "back", r.Name).By(who))
 		}
-		it.Steps = append(it.Steps, remedy.Fix("after a theft, publish a new version of "+r.Name+" with new secrets instead").By(who))
+		it.Steps = append(it.Steps, remedy.Fix("if the key was stolen, publish a new version of "+r.Name+" with new secrets instead").By(who))
 		return it
 	}
 	if r.Held != "" {
@@ -181,11 +181,11 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	if names := byRemedy[planner.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
-			remedy.Fix("the depot may have lost their files of --each; run "+again+" with --each and the directory that has them").By(who)))
+			remedy.Fix("the depot may have lost their per-machine files; run "+again+" with --each and the directory that contains them").By(who)))
 	}
 	if r.LostEach != nil {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
-			remedy.Fix("the depot has lost all files of --each; publish a version of "+r.Name+" with --each and the directory that has them").By(who)))
+			remedy.Fix("the depot has lost all per-machine files; publish a version of "+r.Name+" with --each and the directory that contains them").By(who)))
 	}
 	if len(hindered) > 0 {
 		items = append(items, f.hindered(r.Name, hindered))
@@ -198,11 +198,11 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").By(who), publish))
 	}
 	if lost := r.LostBack; lost != nil {
-		steps := []remedy.Step{show, remedy.Look("the depot has lost that step, so other and new machines still get " + lost.From)}
+		steps := []remedy.Step{show, remedy.Look("the depot has lost the rollback, so other and new machines still get " + lost.From)}
 		for _, back := range lost.Repeats {
 			steps = append(steps, back.Step("to").By(who))
 		}
-		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also ends this warning").By(who))
+		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also clears this warning").By(who))
 		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
 	if names := byRemedy[planner.RemedyBack]; names != nil {
@@ -229,10 +229,10 @@ func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
 	m, who := machines[0], f.Caller.member()
 	switch m.Obstacle.Code {
 	case orderspec.CodeWithheld:
-		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may have its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").By(who),
+		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").By(who),
 			remedy.Remove("if it is not yours", "delete", word(m.ID)).By(who).Destroying("its labels and its access")}
 	case orderspec.CodeNoEntry:
-		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that has them").By(who)}
+		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").By(who)}
 	default:
 		steps := m.Obstacle.Steps()
 		if len(steps) == 0 {
@@ -258,7 +258,7 @@ func (f *Facts) emptyUntilWindow(r planner.Summary) []Item {
 		return nil
 	}
 	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names,
-		remedy.Accept("if the window is early enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
+		remedy.Accept("if the window opens soon enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
 }
 
 // stepBeforeWindow returns the step for machines that cannot wait for the window of their orders. Its text fits the first one.
@@ -266,7 +266,7 @@ func (f *Facts) stepBeforeWindow(name string, machines ...planner.MachineSummary
 	first := machines[0]
 	text := fmt.Sprintf("to install %s now, outside its window %s", first.Windowed.Release.Version, first.Windowed.Window)
 	if first.Version == first.Target {
-		text = "to install " + first.Version + " once more, now"
+		text = "to install " + first.Version + " once more, immediately"
 	}
 	args := []string{"release", "sync", name, "--window", "any"}
 	for _, m := range machines {

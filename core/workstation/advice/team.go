@@ -102,7 +102,7 @@ func (f *Facts) directory() (items []Item) {
 		items = append(items, f.failure("team_unreachable", "this computer may lack changes of your colleagues", t.ExchangeErr, "team", "status"))
 	}
 	if t.Unstored > 0 {
-		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", remedy.Fix("once the depot answers", "team", "save")))
+		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", remedy.Fix("once the depot is reachable", "team", "save")))
 	}
 	if t.Unsaved > 0 && f.Caller.IsMember {
 		items = append(items, item("team_unsaved", phrase.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
@@ -110,10 +110,10 @@ func (f *Facts) directory() (items []Item) {
 	switch {
 	case t.Forked:
 		items = append(items, item("team_directory", "two people have changed the team at once",
-			remedy.Look("", "team", "status"), remedy.Fix("to join both changes", "team", "merge").By(f.Caller.admin())))
+			remedy.Look("", "team", "status"), remedy.Fix("to merge both changes", "team", "merge").By(f.Caller.admin())))
 	case len(t.Ignored) > 0:
-		steps := f.afterPull(remedy.Fix("to write back what this computer has accepted", "team", "save", "--all").By(f.Caller.member()),
-			remedy.Fix("move a file that stays invalid out of "+t.Dir))
+		steps := f.afterPull(remedy.Fix("to restore the files that this workstation has accepted", "team", "save", "--all").By(f.Caller.member()),
+			remedy.Fix("if a file is still invalid, move it out of "+t.Dir))
 		items = append(items, item("team_directory", "the team's directory is not up to date",
 			append([]remedy.Step{remedy.Look("", "team", "status"), remedy.Look(t.Ignored[0])}, steps...)...))
 	}
@@ -126,10 +126,10 @@ func (f *Facts) removals() (items []Item) {
 	sync := remedy.Fix("", "team", "sync").By(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
 		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // no sync reaches those
-		keep := remedy.Accept("only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).By(admin)
+		keep := remedy.Accept("only if the key was not stolen and should stay there", "team", "sync", "--keep", key.Fingerprint).By(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
-				remedy.Fix("to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
+				remedy.Fix("to replace it with the team's keys", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
 					By(f.Caller.member()).Destroying("the SSH access of all removed keys to that account"), keep)) // --keep is not harmless after a theft
 		}
 		if key.Token {
@@ -156,7 +156,7 @@ func (f *Facts) removals() (items []Item) {
 func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) {
 	lacking := slices.DeleteFunc(slices.Clone(names), f.awaitsList)
 	if len(lacking) < len(names) && !slices.ContainsFunc(lacking, f.knowsOrdersOf) {
-		sync.Text = "unless you have done so since the removal"
+		sync.Text = "unless you already did so after the removal"
 	}
 	for _, m := range f.Team.NotInTeam {
 		if name := f.Team.Names[m.ID]; slices.Contains(names, name) {
@@ -168,10 +168,10 @@ func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) 
 	}
 	for _, name := range names {
 		if m, isAway := f.away(name); isAway {
-			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it returns").By(atMachine), deletion(word(name), word(m.ID), f.Caller.manager(m.Owner)))
+			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it comes back online").By(atMachine), deletion(word(name), word(m.ID), f.Caller.manager(m.Owner)))
 		}
 	}
-	return append(steps, remedy.Fix("after that, wait for the next check of each machine"))
+	return append(steps, remedy.Fix("then wait for each machine's next check-in"))
 }
 
 // away returns the machine with exactly this name or ID, and whether it has stopped checking in.
@@ -214,10 +214,10 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 		return remedy.Fix("to finish the removal", "team", "rm", word(key.Person), "--key", key.Fingerprint).By(f.Caller.admin())
 	}
 	if key.OnlyOwner {
-		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: alertkind.PlaneAdmin, Destroys: "the access of all other keys and people to the plane",
+		return remedy.Step{Effect: remedy.Removes, Text: "because that user is the only owner", Who: alertkind.PlaneAdmin, Destroys: "all other keys' and users' access to the plane",
 			Command: alertkind.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
 	}
-	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that person's logins, tokens and waiting orders")
+	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that user's logins, tokens and waiting orders")
 }
 
 // furtherMonths is how much longer the advice lets a key last.
@@ -228,7 +228,7 @@ func (f *Facts) keys() (items []Item) {
 	case !f.Caller.IsMember: // only a member gets and passes on the team's key
 	case t.KeyAdvice != "":
 		items = append(items, item("team_key", "this computer lacks the team's key", remedy.Fix("", "team", "save"),
-			remedy.Fix("after that", "team", "save").By("a member at a computer that has the key")))
+			remedy.Fix("after that", "team", "save").By("a member whose workstation has the key")))
 	case t.Unsealed > 0:
 		items = append(items, item("team_key", phrase.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", remedy.Fix("", "team", "save")))
 	}
@@ -237,9 +237,9 @@ func (f *Facts) keys() (items []Item) {
 		extend := remedy.Fix("if " + key.Name + " still needs access").By(admin)
 		extend.Command = key.ExtendCommand(key.Until.Local().AddDate(0, furtherMonths, 0))
 		it := item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)),
-			remedy.Accept("if the access should end then, do nothing"), extend)
+			remedy.Accept("if access should expire then, do nothing"), extend)
 		if !key.OneOfSeveral && !slices.Contains(f.Caller.Members, key.Name) { // the person would lose the other keys too
-			it.Steps = append(it.Steps, remedy.Remove("to end it now", "team", "rm", key.Name).By(admin).Destroying(key.Name+"'s access and waiting orders"))
+			it.Steps = append(it.Steps, remedy.Remove("to revoke it now", "team", "rm", key.Name).By(admin).Destroying(key.Name+"'s access and waiting orders"))
 		}
 		items = append(items, it)
 	}
@@ -252,17 +252,17 @@ func (f *Facts) differences() (items []Item) {
 	member, admin := f.Caller.member(), f.Caller.admin()
 	for _, key := range firstFew(t.Unexplained) {
 		items = append(items, about("unexplained_signer", "with an unexplained signer", key.Machines, f.afterPull(
-			remedy.Accept("if you know the key", "team", "sync", "--keep", key.Fingerprint).By(admin),
+			remedy.Accept("if you recognize the key", "team", "sync", "--keep", key.Fingerprint).By(admin),
 			remedy.Remove("otherwise", withNames(firstFew(key.Machines), "team", "sync", "--exact")...).By(member).
 				Destroying("the access of every key outside the team to these machines"))...))
 	}
 	if len(t.OtherSide) > 0 {
 		items = append(items, about("other_list", "with another list", t.OtherSide, f.afterPull(
-			remedy.Fix("to share the missing change", "team", "save", "--all").By("the administrator who has last changed the team"),
-			remedy.Remove("if no colleague has that change, and it is a fork or another team", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).By(admin).
-				Destroying("that change on these machines, also if it has removed a key"))...))
+			remedy.Fix("to share the missing change", "team", "save", "--all").By("the administrator who last changed the team"),
+			remedy.Remove("if no colleague has that change, and the list is a fork or belongs to another team", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).By(admin).
+				Destroying("that change on these machines, even if it removed a key"))...))
 	}
-	share := remedy.Fix("to share a change that still waits", "team", "save").By("the colleague who has made it")
+	share := remedy.Fix("to share a pending change", "team", "save").By("the colleague who made it")
 	if len(t.LabelDisputes) > 0 && t.Unsaved == 0 {
 		var names []string
 		for _, d := range t.LabelDisputes {
@@ -276,7 +276,7 @@ func (f *Facts) differences() (items []Item) {
 	}
 	if len(t.NotInTeam) > 0 && t.Unsaved == 0 {
 		m := f.subjectAt(t.NotInTeam[0])
-		save := remedy.Fix("on the computer that has admitted "+m.arg, "team", "save", "--all")
+		save := remedy.Fix("on the workstation that admitted "+m.arg, "team", "save", "--all")
 		if m.Owner != f.Caller.Name || member != "" {
 			save.Who = cmp.Or(m.Owner, "its owner")
 		}
@@ -288,7 +288,7 @@ func (f *Facts) differences() (items []Item) {
 	}
 	if names := t.namesNotAtPlane(); len(names) > 0 {
 		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
-			remedy.Look("no order reaches "+names[0]+", so it keeps the keys that it has, also removed ones"),
+			remedy.Look("orders cannot reach "+names[0]+", so it still accepts its current keys, including removed ones"),
 			remedy.Remove("if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).By(member).Destroying("its name and labels in the team"))...)
 		it.Machines = t.NotAtPlane
 		items = append(items, it)
@@ -316,5 +316,5 @@ func (f *Facts) finishApproval(m subject, save remedy.Step) []remedy.Step {
 		}
 		return []remedy.Step{remedy.Fix("to finish its interrupted approval", args...)}
 	}
-	return []remedy.Step{save, remedy.Fix("if fleet approve was interrupted, repeat it on that computer").By(save.Who)}
+	return []remedy.Step{save, remedy.Fix("if fleet approve was interrupted, run it again on that workstation").By(save.Who)}
 }

@@ -62,21 +62,21 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 	}
 	// An old agent cannot print its order address, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
-		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for orders", m.Label(), printable.Line(row.Agent.Version)).
+		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
 	}
 	why := "its SSH destination is not known"
 	if err != nil {
 		why = err.Error()
 	}
-	missing := fault.New(fault.Refused, "no_address", "an order for %s needs its address, and fleet cannot fetch it over SSH: %s", m.Label(), why).
-		WithSteps(remedy.Fix("run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
+	missing := fault.New(fault.Refused, "no_address", "an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why).
+		WithSteps(remedy.Fix("run agentd id --audience on the machine, then run this on your workstation with the output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
 	if c.Plane.Team() != nil { // a colleague's computer usually has the address, which saves a visit
 		visit := missing.Steps()[0]
 		visit.Text = "only if that does not help, " + visit.Text
-		missing = missing.WithSteps(remedy.Fix("ask the person who admitted the machine to run", "team", "save", "--all"), visit)
+		missing = missing.WithSteps(remedy.Fix("ask the user who admitted the machine to run", "team", "save", "--all"), visit)
 	} else if reports, _ := c.Client.Signers(ctx, []string{m.ID}); reports[m.ID].Team != nil { // without an answer, the visit remains
-		missing = missing.WithSteps(remedy.Look("the machine's team has the address; to see how this computer joins it", "overview")).AddSteps(missing.Steps()...)
+		missing = missing.WithSteps(remedy.Look("the machine's team has its encryption key; to see how to join the team from this workstation", "overview")).AddSteps(missing.Steps()...)
 	}
 	return order.Address{}, c.Plane.Membership().OrPull(missing)
 }

@@ -54,12 +54,12 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	case row.Admission != nil && row.Admission.Expired:
 		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
 			WithSteps(remedy.Remove("before you admit the machine again", "delete", m.ID).
-				Destroying("the machine's labels, its waiting orders and its access"))
+				Destroying("the machine's labels, waiting orders and access"))
 	case row.Admission != nil && oneTime.Signing != "":
 		known.Value = oneTime.Address.String()
 		return known, nil
 	case row.Admission != nil:
-		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no key for orders", m.Label()).
+		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no encryption key for orders", m.Label()).
 			WithSteps(remedy.Look("", "wait", name, "--for", "present"))
 	case len(row.SealedAddress) == 0:
 		return known, nil
@@ -69,15 +69,15 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 		own.Address, err = join.Opener(kept).OpenAddress(m.ID, row.SealedAddress)
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
-		return known, fault.New(fault.Refused, tooold.CodeAgent, "%s has joined with an agent that is too old to give its address to the team", m.Label()).
+		return known, fault.New(fault.Refused, tooold.CodeAgent, "%s joined with an agent that is too old to share its encryption key with the team", m.Label()).
 			WithSteps(
-				remedy.Fix("on the computer that admitted it", "team", "save"),
+				remedy.Fix("on the workstation that admitted it", "team", "save"),
 				remedy.Fix("and then", "update", name, "--or-order"),
 			)
 	}
 	if err != nil {
-		return known, fault.New(fault.Refused, "address_forged", "cannot use the order address that the plane has for %s: %s", m.Label(), err).
-			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
+		return known, fault.New(fault.Refused, "address_forged", "cannot use the encryption key that the plane has for %s: %s", m.Label(), err).
+			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, then run this with the output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
 	if own.Signing != "" {
 		if err := f.Plane.Machines().KeepKey(m.ID, own.Signing); err != nil {
@@ -114,7 +114,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
 		p.Addressees = remaining
-		p.by.Progress.Notef("fleet: left out, because the admission is not used: %s", phrase.Names(unused))
+		p.by.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.Names(unused))
 	}
 }
 

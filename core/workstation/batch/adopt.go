@@ -27,8 +27,8 @@ func (m *TeamRecords) adoptJob(p *localstate.Plane, job *Job, submitter string, 
 	}
 	name, _ := m.signer(from)
 	if err := rights.confine(job, now); err != nil {
-		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat what %s has signed for the batch %s: %v", name, from.Batch, err).
-			WithSteps(remedy.Look("submit a new batch if you agree with what this prints", "order", "show", submitter+":"+from.Batch))
+		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat the command that %s signed for batch %s: %v", name, from.Batch, err).
+			WithSteps(remedy.Look("review the command and submit it as a new batch if you agree; to see it", "order", "show", submitter+":"+from.Batch))
 	}
 	job.Author = from.author()
 	m.progress.Notef("fleet: repeating what %s signed at %s: %s", name, from.At.Local().Format(time.DateTime), quoteExact(job.Work.Argv))
@@ -85,10 +85,10 @@ func (m *TeamRecords) readRights(p *localstate.Plane, of *teamRecord, machines [
 // confine is Job.Confine for the signer of a record, who has rights only on the team's machines.
 func (r signerRights) confine(job *Job, now time.Time) error {
 	if r.key == nil {
-		return errors.New("the team has removed the key")
+		return errors.New("the key was removed from the team")
 	}
 	if len(r.outside) > 0 {
-		return fmt.Errorf("the key has no right on %s", r.outside[0])
+		return fmt.Errorf("the key has no access to %s", r.outside[0])
 	}
 	if err := job.Confine(*r.key, now); err != nil {
 		return err
@@ -129,7 +129,7 @@ func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) erro
 		case left <= time.Minute:
 			return errFilesGone(from.Batch)
 		case work.Until.After(latest), work.NotBefore.After(latest), j.ExpiryChosen && work.Life > left:
-			return fault.Usagef("an order with the files of this batch must expire by %s", latest.Local().Format(time.DateTime))
+			return fault.Usagef("an order that uses this batch's files must expire by %s", latest.Local().Format(time.DateTime))
 		}
 		work.Life = min(work.Life, left)
 	}
@@ -139,6 +139,6 @@ func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) erro
 }
 
 func errFilesGone(batch string) error {
-	return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of the batch %s", batch).
-		WithSteps(remedy.Fix("retry on the computer that submitted it, or submit a new batch"))
+	return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for batch %s", batch).
+		WithSteps(remedy.Fix("retry from the workstation that submitted it, or submit a new batch"))
 }

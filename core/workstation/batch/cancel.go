@@ -83,7 +83,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		}
 		switch o.Stop {
 		case wire.OrderNotAllowed:
-			askSigner = remedy.Fix("a limited key can end only the running orders that it has signed; ask another signer to cancel the order")
+			askSigner = remedy.Fix("a limited key can stop only the running orders that it signed; ask another signer to cancel the order")
 		case wire.OrderSignerUnknown, wire.OrderSignerExpired:
 			askSigner = remedy.Fix("the machine does not accept the key that signed the request; ask one of its signers to cancel the order")
 		}
@@ -94,15 +94,15 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		return nil
 	case !stopped:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", phrase.Count(open, "order is", "orders are")).
-			WithSteps(remedy.Remove("to end them too", "order", "cancel", "--running", name).
-				Destroying("the unfinished work of the running orders"))
+			WithSteps(remedy.Remove("to stop them too", "order", "cancel", "--running", name).
+				Destroying("any unfinished work in the running orders"))
 	case refused > 0:
-		return fault.New(fault.Refused, "not_stopped", "cannot end %s", phrase.Count(refused, "order", "orders")).WithSteps(askSigner)
+		return fault.New(fault.Refused, "not_stopped", "cannot stop %s", phrase.Count(refused, "order", "orders")).WithSteps(askSigner)
 	case undoing > 0:
-		return fault.New(fault.NotYet, "not_yet", "%s being undone; another --running would end the undo", phrase.Count(undoing, "order is", "orders are")).
+		return fault.New(fault.NotYet, "not_yet", "%s being undone; using --running again would interrupt the undo", phrase.Count(undoing, "order is", "orders are")).
 			WithSteps(remedy.Look("", "order", "wait", name))
 	}
-	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets the request after its next check", phrase.Count(open, "order has", "orders have")).
+	return fault.New(fault.NotYet, "not_yet", "%s not stopped yet; each machine receives the request after its next check-in", phrase.Count(open, "order has", "orders have")).
 		WithSteps(remedy.Look("", "order", "wait", name))
 }
 

@@ -92,7 +92,7 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 		}
 	}
 	if known > 0 {
-		c.Progress.Notef("fleet: %s already submitted, and no machine runs an order twice", phrase.Count(known, "order was", "orders were"))
+		c.Progress.Notef("fleet: %s already submitted and will not run a second time", phrase.Count(known, "order was", "orders were"))
 	}
 	slices.SortStableFunc(members, func(x, y Member) int { return nameset.Compare(x.Name, y.Name) })
 	return members, nil

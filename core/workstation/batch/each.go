@@ -57,7 +57,7 @@ func (d EachDir) Name() (wire.Exact, error) {
 		return "", fault.Usagef("cannot use --each: %w", err)
 	}
 	if !info.IsDir() || whole == "/" {
-		return "", fault.Usagef("--each needs a directory with one file or directory for each machine; %s is none", string(d))
+		return "", fault.Usagef("--each must be a directory with one file or directory per machine; %s is not a directory", string(d))
 	}
 	return wire.Exact(filepath.Base(whole)), nil
 }
@@ -72,7 +72,7 @@ func (d EachDir) IsIn(path string) bool {
 // maxEachArchive leaves room in wire.MaxOrderEach for the encryption.
 const maxEachArchive = wire.MaxOrderEach - 1<<10
 
-var errEachTooLarge = fmt.Errorf("it is larger than %d KiB; bring large data with --file", maxEachArchive>>10)
+var errEachTooLarge = fmt.Errorf("it is larger than %d KiB; send large files with --file", maxEachArchive>>10)
 
 // boundedBuffer fails instead of growing beyond maxEachArchive.
 type boundedBuffer struct{ data []byte }
@@ -89,7 +89,7 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if !d.has(machine) {
-		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), orderspec.NearMiss(machine, d.Names()))
+		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because %s has no file named after the machine%s", string(d), orderspec.NearMiss(machine, d.Names()))
 	}
 	var archive boundedBuffer
 	packer := filearchive.NewPacker(&archive)
@@ -168,7 +168,7 @@ func checkConfirmed(labels map[string]string, flag string) error {
 	if _, unconfirmed := labels[naming.UnconfirmedLabel]; !unconfirmed {
 		return nil
 	}
-	return fault.New(fault.Refused, orderspec.CodeWithheld, "no order, because %s needs a machine that is confirmed", flag).
+	return fault.New(fault.Refused, orderspec.CodeWithheld, "no order was created because %s requires a confirmed machine", flag).
 		WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
 }
 
@@ -233,8 +233,8 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
-		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order, because anybody with the admission file could read the entry of --each").
-			WithSteps(remedy.Fix("wait until the machine has joined, or accept that with --with-each"))
+		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order was created because anyone with the admission file could read the per-machine file from --each").
+			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"))
 	}
 	return to, err
 }
@@ -249,7 +249,7 @@ func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 		known.Name = m.Link.Name
 	}
 	if known.Name == "" || known.Name != m.Name {
-		renamed := fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
+		renamed := fault.New(fault.Refused, "renamed", "no order was created because the machine is named %q on the plane, but %q on this workstation", printable.Line(m.Name), known.Name).
 			WithSteps(remedy.Fix("if the plane's name is right, run", "rename", m.ID, m.Name))
 		return "", p.Membership().OrPull(renamed)
 	}

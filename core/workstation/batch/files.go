@@ -87,7 +87,7 @@ func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload 
 // keepDigest records the digest of the files. In a retry, they must have the recorded digest.
 func keepDigest(work *orderspec.Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
-		return fault.Usagef("the files of the batch have changed").WithSteps(remedy.Fix("to send other files, submit a new batch"))
+		return fault.Usagef("the batch's files have changed").WithSteps(remedy.Fix("to send different files, submit a new batch"))
 	}
 	work.FilesSHA256 = digest
 	return nil

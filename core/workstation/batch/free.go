@@ -177,7 +177,7 @@ func (f *Finder) needsNoRetry(b wire.Batch) bool {
 // TryToFree is FreeFiles with the client's depot, for a command that has another purpose.
 func (c *Client) TryToFree(ctx context.Context, only string) {
 	if err := c.FreeFiles(ctx, c.Depot, only); err != nil {
-		c.Progress.Verbosef("cannot free files in the depot: %v", err)
+		c.Progress.Verbosef("cannot delete files from the depot: %v", err)
 	}
 }
 

@@ -30,7 +30,7 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 		return
 	}
 	c.WarnsOfKey = false
-	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend that, its %s must be repeated with a later --until",
+	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend it, run its %s command again with a later --until",
 		fingerprint, printable.Time(until), renew)
 }
 

@@ -35,13 +35,13 @@ func ParseReference(word string) (Reference, error) {
 	}
 	if person, rest, named := strings.Cut(ref.Id, ":"); named {
 		if err := wire.CheckName(person); err != nil {
-			return ref, fault.Usagef("%q is not the name of a person: %s", person, err)
+			return ref, fault.Usagef("invalid user name %q: %s", person, err)
 		}
 		ref.Person = person
 		ref.Id = rest
 	}
 	if !wire.IsOrderID(ref.Id) {
-		return ref, fault.Usagef("%q is not the ID of an order: %s", ref.Id, IDForm)
+		return ref, fault.Usagef("invalid order ID %q: %s", ref.Id, IDForm)
 	}
 	return ref, nil
 }
@@ -202,8 +202,8 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 	if ref.Machine != "" {
 		example = ref.Machine + "/" + example
 	}
-	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.Id, phrase.Names(submitters)).
-		WithSteps(remedy.Fix("name the person too, for example " + printable.Shell(example)))
+	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.Id, phrase.Names(submitters)).
+		WithSteps(remedy.Fix("specify the user too, for example " + printable.Shell(example)))
 }
 
 // OnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
@@ -223,7 +223,7 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 		return exact, exactErr
 	}
 	if exactErr == nil && ref.Person != "" && exact.Submitter != ref.Person {
-		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q of %s", ref.Machine, ref.Id, ref.Person)
+		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q from %s", ref.Machine, ref.Id, ref.Person)
 	}
 	if exactErr == nil && exact.Batch != ref.Id {
 		return exact, nil

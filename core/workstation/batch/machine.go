@@ -19,7 +19,7 @@ func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) 
 	}
 	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
 	if err == nil && word != m.Name {
-		f.Progress.Notef("fleet: %s stands for %s", word, m.Label())
+		f.Progress.Notef("fleet: %s resolves to %s", word, m.Label())
 	}
 	return m.ID, err
 }
@@ -74,8 +74,8 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 		m.Link = &l
 	}
 	if known != "" && known != m.Name && word != m.ID {
-		return m, fault.New(fault.Refused, "renamed", "the machine %s is named %q at the plane, but this computer knows it as %q", m.ID, m.Name, known).
-			WithSteps(remedy.Fix("if somebody has renamed the machine, use its ID instead of the name"))
+		return m, fault.New(fault.Refused, "renamed", "machine %s is named %q on the plane, but %q on this workstation", m.ID, m.Name, known).
+			WithSteps(remedy.Fix("if the machine was renamed, use its ID instead of its name"))
 	}
 	return m, nil
 }

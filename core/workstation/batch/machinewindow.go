@@ -107,7 +107,7 @@ func (p *Plan) readWindowLabels() error {
 			continue
 		}
 		if a.labelWindow, err = releasestate.Window(labels); err != nil {
-			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order, because the machine has an invalid %s", err).
+			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
 				WithSteps(remedy.Fix("", "label", a.Label(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
 		}
 	}
@@ -134,7 +134,7 @@ func (p *Plan) checkWindows(now time.Time) {
 			continue
 		}
 		expires := orderFor(a, p.request.Round, now).ExpiresAt.Time
-		a.Err = a.checkOpensBefore(expires, now, "give a later --expires")
+		a.Err = a.checkOpensBefore(expires, now, "use a later --expires")
 		if a.Err != nil || !a.job.Work.CarriesFiles() {
 			continue
 		}
@@ -144,15 +144,15 @@ func (p *Plan) checkWindows(now time.Time) {
 	}
 }
 
-const nearerToWindow = "an order with files expires with the URLs of its bucket, so repeat the command nearer to the window"
+const nearerToWindow = "an order with files expires when its bucket URLs do, so run the command again closer to the window"
 
 func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) error {
 	w, notBefore := a.Window(), a.job.Work.NotBefore
 	if w.Window.IsZero() || w.mayOpenBetween(laterOf(now, notBefore), expires) {
 		return nil
 	}
-	return fault.New(fault.Refused, CodeWindowUnusable, "no order, because it would expire at %s, before its window %s", expires.Local().Format(time.DateTime), w.Describe(notBefore)).
-		WithSteps(remedy.Fix(advice), remedy.Fix("or start at once with --window any"))
+	return fault.New(fault.Refused, CodeWindowUnusable, "no order was created because it would expire at %s, before its window %s", expires.Local().Format(time.DateTime), w.Describe(notBefore)).
+		WithSteps(remedy.Fix(advice), remedy.Fix("or start immediately with --window any"))
 }
 
 // OverriddenWindows returns the names of the machines that would reboot outside the window in their labels.

@@ -62,7 +62,7 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
 	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
 	if older.Plane[wire.FeatureMeetings] || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
-		return nil, tooold.Plane("for meetings")
+		return nil, tooold.Plane("for relayed connections")
 	}
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machi
 	for i, m := range machines {
 		addressees[i] = &Addressee{Machine: m, job: job}
 		if older.Agents[m.ID][wire.FeatureMeetings] {
-			tooOld := tooold.Agent(m.Label(), "for meetings, or has never checked in").
+			tooOld := tooold.Agent(m.Label(), "for relayed connections, or has never checked in").
 				WithSteps(remedy.Fix("", "update", m.Label(), "--or-order"))
 			addressees[i].Err = p.by.unlessUnknown(m, tooOld)
 		}
@@ -102,10 +102,10 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 			return nil, err
 		}
 	}
-	return meetings, c.signTogether(addressees, "the meeting with", touch)
+	return meetings, c.signTogether(addressees, "the relayed connection to", touch)
 }
 
-// ReserveMeetings makes room for meetings in a built-in depot.
+// ReserveMeetings makes room for relayed connections in a built-in depot.
 func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.MeetingRoom, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
@@ -113,7 +113,7 @@ func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client
 	}
 	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
 	if errors.Is(err, depot.ErrNoMeetings) {
-		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask its operator to install the new depotd, and to run systemctl restart depotd"))
+		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
 	}
 	return room, localstate.DepotFault(err)
 }

@@ -25,8 +25,8 @@ type Member struct {
 // MayHaveRun returns the error for an order whose outcome was lost in a restore.
 func MayHaveRun(o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
-	return fault.New(fault.Failure, o.Code, "the order %s may have run: the plane was restored from a backup, and the machine has not said", name).
-		WithSteps(remedy.Look("the plane asks the machine at its next check; to see the answer", "order", "show", name))
+	return fault.New(fault.Failure, o.Code, "order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
+		WithSteps(remedy.Look("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 
 // NotBegun returns the error for an order that the pacing has cancelled, and nil for any other order.
@@ -34,7 +34,7 @@ func NotBegun(o wire.OrderRecord) error {
 	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
 		return nil
 	}
-	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: the plane has cancelled the order, because too many machines failed")
+	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: the plane cancelled the order because too many machines failed")
 }
 
 // Interrupted returns the error for an interrupt while fleet follows a batch or an order with this name.
@@ -43,6 +43,6 @@ func Interrupted(what, name string) error {
 		WithSteps(
 			remedy.Look("to follow it", "order", "wait", name),
 			remedy.Remove("to cancel it", "order", "cancel", "--running", name).
-				Destroying("the unfinished work of the running orders"),
+				Destroying("any unfinished work in the running orders"),
 		)
 }

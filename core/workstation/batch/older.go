@@ -90,7 +90,7 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 
 func (c *Client) planeTooOld(needs string) error {
 	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", c.Client.URL(), needs).
-		WithSteps(remedy.Fix("ask the operator of the plane to update planed"))
+		WithSteps(remedy.Fix("ask the plane's operator to update planed"))
 }
 
 // checkAgents returns an error that names the machines whose agents cannot understand their orders.
@@ -112,10 +112,10 @@ func checkAgents(addressees []*Addressee) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, phrase.Names(names)).
+	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted because %s requires a newer agent on %s", needs, phrase.Names(names)).
 		WithSteps(
 			remedy.Fix("", slices.Concat([]string{"update"}, nameset.Fold(names), []string{"--or-order"})...),
-			remedy.Fix("a machine that has never checked counts as too old"),
+			remedy.Fix("a machine that has never checked in is treated as too old"),
 		)
 }
 

@@ -205,7 +205,7 @@ func (p *Plan) Send(ctx context.Context) error {
 		p.sendInParts(ctx, ready)
 	}
 	if p.noRoom != nil && len(withoutError(ready)) > 0 {
-		p.by.Progress.Notef("fleet: %s; the output of this batch stays on the machines", p.noRoom)
+		p.by.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.noRoom)
 	}
 	p.correctRecords(records)
 	p.keepTickets(ready, now)
@@ -268,14 +268,14 @@ func (p *Plan) neverRuns(a *Addressee) error {
 	if code == "" {
 		code = o.State
 	}
-	steps := []remedy.Step{remedy.Fix("submit the command with another --id")}
+	steps := []remedy.Step{remedy.Fix("submit the command with a different --id")}
 	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
 		steps = append(steps, remedy.Fix("or repeat it on the machines that failed", "order", "retry", p.request.Batch))
 	}
-	why := fmt.Sprintf("the batch %s has ended", p.request.Batch)
+	why := fmt.Sprintf("batch %s has finished", p.request.Batch)
 	if a.Known {
 		why = "it was already submitted"
 	}
-	return fault.New(fault.Refused, code, "the order %s does not run, because %s: it is %s", phrase.OrderName(o), why, phrase.OrderState(o)).
+	return fault.New(fault.Refused, code, "order %s will not run because %s: it is %s", phrase.OrderName(o), why, phrase.OrderState(o)).
 		WithSteps(steps...)
 }

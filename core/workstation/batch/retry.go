@@ -104,13 +104,13 @@ func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *Team
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
 			WithSteps(
-				remedy.Fix("on the computer that submitted it", "order", "retry", b.ID).By(b.Submitter),
-				remedy.Fix("in a team with a depot, every full member can"),
+				remedy.Fix("on the workstation that submitted it", "order", "retry", b.ID).By(b.Submitter),
+				remedy.Fix("in a team with a depot, any member with full access can retry it"),
 			)
 	}
 	version, err := c.Client.Version(ctx)
 	if err == nil && !slices.Contains(version.Features, wire.FeatureSharedBatches) {
-		return tooold.Plane("to retry the batch of another person")
+		return tooold.Plane("to retry another user's batch")
 	}
 	return err
 }

@@ -42,8 +42,8 @@ func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
 		}
 	}
 	if whole.Batch == nil {
-		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
-			WithSteps(remedy.Fix("submit the command again with another --id"))
+		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s because the plane did not support batches when it was submitted", word).
+			WithSteps(remedy.Fix("submit the command again with a different --id"))
 	}
 	return &Named{found: found, whole: whole}, nil
 }
@@ -181,6 +181,6 @@ func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 }
 
 func errNotRecorded(b *wire.Batch, what string) error {
-	return fault.New(fault.NotFound, "no_record", "this computer does not have the command of %s", what).
-		WithSteps(remedy.Fix("on the computer that submitted it at "+b.SubmittedAt.Shown()+", which keeps the command for 30 days", "order", "retry", b.ID))
+	return fault.New(fault.NotFound, "no_record", "this workstation has no saved command for %s", what).
+		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.Shown()+", which keeps the command for 30 days", "order", "retry", b.ID))
 }

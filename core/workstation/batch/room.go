@@ -36,7 +36,7 @@ func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 	need.Touch = touch
 	need.Sign = func(message []byte) ([]byte, error) {
 		if touch {
-			progress.Notef("touch your security key to make room in the depot")
+			progress.Notef("touch your security key to reserve storage in the depot")
 		}
 		return key.Sign(message, wire.NamespaceRoom)
 	}
@@ -48,7 +48,7 @@ func (c *Client) checkDepot(jobs []Job) error {
 	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
 		return nil
 	}
-	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithSteps(remedy.Look("", "help", "depot"))
+	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Look("", "help", "depot"))
 }
 
 // addDepot gives the orders of the addressees their part of the depot. If no files travel, the orders work without it, and
@@ -92,7 +92,7 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 		}
 	}
 	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
-		c.Progress.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
+		c.Progress.Notef("fleet: the orders will expire at %s, before the S3 credentials do", end.Local().Format(time.DateTime))
 	}
 	c.checkLatestList(ctx, addressees)
 	readers := c.outputReaders()
@@ -160,7 +160,7 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 		}
 	}
 	if err != nil {
-		c.Progress.Notef("fleet: %s; the output of %s stays there", err, phrase.Names(names))
+		c.Progress.Notef("fleet: %s; the output of %s will not be uploaded", err, phrase.Names(names))
 	}
 	return able, nil
 }
@@ -197,7 +197,7 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	}
 	if err != nil {
 		c.lacksList = true
-		c.Progress.Notef("fleet: only this computer can read the output: %s", err)
+		c.Progress.Notef("fleet: only this workstation can read the output: %s", err)
 	}
 }
 
@@ -220,7 +220,7 @@ func (c *Client) outputReaders() []string {
 		readers = depot.AcceptCompression(readers)
 	}
 	if len(readers) > wire.MaxDepotReaders {
-		c.Progress.Notef("fleet: only %d of the team's computers can read the output", wire.MaxDepotReaders)
+		c.Progress.Notef("fleet: only %d of the team's workstations can read the output", wire.MaxDepotReaders)
 		return readers[:wire.MaxDepotReaders]
 	}
 	return readers
@@ -241,7 +241,7 @@ func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 	}
 	if a.job.ExpiryChosen || !a.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
 		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
-			WithSteps(remedy.Fix("S3 signs for seven days at most, and not beyond the end of a session token; choose an earlier --expires and --not-before"))
+			WithSteps(remedy.Fix("signed S3 URLs last at most seven days, and expire with the session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest
 	return a.checkOpensBefore(latest, time.Now(), nearerToWindow)

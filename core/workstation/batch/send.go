@@ -142,11 +142,11 @@ func (p *Plan) withRepeatHint(err error) error {
 	case !answerLost(err):
 		return err
 	case p.request.Round > 0:
-		return f.WithSteps(remedy.Look("the plane may have some of the orders; to see them, run", "order", "show", p.request.Batch))
+		return f.WithSteps(remedy.Look("the plane may have received some of the orders; to see them, run", "order", "show", p.request.Batch))
 	}
-	hint := "the plane may already have the order; repeat the command with --id " + p.request.Batch + ", so that the order runs only once"
+	hint := "the plane may have received the order; repeat the command with --id " + p.request.Batch + ", so that the order runs only once"
 	if about := p.request.About; about != nil && about.Release != nil {
-		hint = "the plane may have some of the orders; repeat the command, which leaves only those that are missing"
+		hint = "the plane may have received some of the orders; repeat the command to submit only the missing ones"
 	}
 	return f.AddSteps(remedy.Fix(hint))
 }

@@ -25,7 +25,7 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 	}
 	usage, err := localstate.DepotUsage(ctx, builtIn, c.Plane.Team())
 	if err != nil {
-		c.Progress.Verbosef("cannot tell how full the depot is: %v", err)
+		c.Progress.Verbosef("cannot read the depot's usage: %v", err)
 		return nil
 	}
 	return &usage
@@ -49,8 +49,8 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	crowded := false
 	for _, space := range c.ownSpaces(ctx) {
 		if size > space.FilesLimitBytes {
-			return fault.New(fault.Refused, "depot_refused", "the files have %s, and the depot takes at most %s from this key; nothing was uploaded",
-				printable.Size(size), printable.Size(space.FilesLimitBytes)).WithSteps(remedy.Fix("its operator can free its disk, or raise --max-gib"))
+			return fault.New(fault.Refused, "depot_refused", "the files total %s, but the depot accepts at most %s from this key; nothing was uploaded",
+				printable.Size(size), printable.Size(space.FilesLimitBytes)).WithSteps(remedy.Fix("the depot's operator can free disk space or raise --max-gib"))
 		}
 		space.UsedBytes += size
 		crowded = crowded || space.IsCrowded()

@@ -28,7 +28,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 	}
 	for _, a := range addressees {
 		if a.older {
-			a.Err = tooold.Agent(a.Label(), "for --running, so the order goes on").
+			a.Err = tooold.Agent(a.Label(), "for --running, so the order is still running").
 				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", a.Label()))
 		}
 	}
@@ -69,7 +69,7 @@ func (c *Client) signStops(addressees []*Addressee, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return c.signTogether(addressees, "the request to end the orders of", touch)
+	return c.signTogether(addressees, "the request to stop the orders on", touch)
 }
 
 func (c *Client) sendStops(ctx context.Context, addressees []*Addressee, now time.Time) error {

@@ -134,7 +134,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.Equal(b.key.namespaces, []string{wire.NamespaceBatch, wire.NamespaceOrder, wire.NamespaceOrder}) ||
-		!strings.HasPrefix(b.notes.String(), "fleet: this takes 3 touches") {
+		!strings.HasPrefix(b.notes.String(), "fleet: you will need to touch your security key 3 times") {
 		t.Errorf("signed %q, and said:\n%s", b.key.namespaces, &b.notes)
 	}
 	for _, s := range b.parts[0].Orders {

@@ -86,7 +86,7 @@ func sealRecord(readers []string, s signed) ([]byte, error) {
 	return depot.Seal(readers, bytes.Join([][]byte{s.content(), s.signature}, []byte{0}))
 }
 
-var errNoRecord = errors.New("it is not a record of this team's batches")
+var errNoRecord = errors.New("it is not a batch record of this team")
 
 // parseRecord verifies the decrypted file of a record.
 func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {

@@ -117,7 +117,7 @@ func (m *TeamRecords) openRecord(file []byte) (*teamRecord, error) {
 	m.kept[record.key] += len(opened)
 	if m.kept[record.key] > maxLimitedRecords {
 		name, _ := m.signer(record)
-		return nil, fmt.Errorf("the records of %s have more than %d MiB", name, maxLimitedRecords>>20)
+		return nil, fmt.Errorf("the records of %s exceed %d MiB", name, maxLimitedRecords>>20)
 	}
 	return record, nil
 }
@@ -193,7 +193,7 @@ func (m *TeamRecords) noteFalseRecords(o wire.OrderRecord) {
 		if record.names(o) && !record.noted {
 			record.noted = true
 			name, _ := m.signer(record)
-			m.progress.Notef("fleet: ignoring the record that %s has signed for the batch %s, because another order has run", name, o.Batch)
+			m.progress.Notef("fleet: ignoring the record that %s signed for batch %s, because it does not match the order that ran", name, o.Batch)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 			err = c.shelf().Put(ctx, c.room, d.name, file, d.until)
 		}
 		if err != nil {
-			noteFault(c.Progress, "your team cannot see or retry the command of this batch", err)
+			noteFault(c.Progress, "your team cannot see or retry this batch's command", err)
 			return
 		}
 		d.stored = true

@@ -162,7 +162,7 @@ func DepotFault(err error) error {
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
 	case refused && refusal.Status == http.StatusInsufficientStorage:
-		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("to see what it holds, run: fleet depot show\nits operator can raise --max-gib")
+		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("to see what is using the space, run: fleet depot show\nthe depot's operator can raise --max-gib")
 	case refused && refusal.Status == depot.StatusRestored:
 		return fault.New(fault.Refused, wire.CodeServerRestored, "%w", err).WithHint(wire.RestoredHint)
 	case refused:

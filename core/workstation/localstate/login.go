@@ -23,7 +23,7 @@ type Login struct{ plane *Plane }
 func (p *Plane) Login() Login { return Login{p} }
 
 // LimitedKeyHint explains why a limited key gets no connection to a machine.
-const LimitedKeyHint = "your key is limited, so it works only with fleet run; to see what it allows: fleet team status"
+const LimitedKeyHint = "your key is limited and works only with fleet run; to see what it allows: fleet team status"
 
 // HasLimitedKey reports whether the key of the last login is a limited key of the team.
 func (s Login) HasLimitedKey() bool {
@@ -103,7 +103,7 @@ func (s Login) Session() (secret.Text, error) {
 		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
 	}
 	if s.SessionSeemsOver() {
-		return secret.Text{}, need("the login session at the plane %s has expired")
+		return secret.Text{}, need("your login session for the plane %s has expired")
 	}
 	return secret.Of(string(b)), nil
 }

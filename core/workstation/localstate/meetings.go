@@ -76,7 +76,7 @@ func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
 	}
 	err = filelock.Wait(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may wait for a touch
 	if errors.Is(err, filelock.ErrHeld) {
-		err = errors.New("another command has been asking for a meeting for three minutes")
+		err = errors.New("another command has been waiting for a relayed connection for three minutes")
 	}
 	if err != nil {
 		lock.Close()

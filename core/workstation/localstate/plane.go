@@ -56,7 +56,7 @@ type planeRecord struct {
 func NormalURL(s string) (string, error) {
 	u, err := wire.PlaneURL(s)
 	if err != nil {
-		return "", fault.Usagef("%q is not the URL of a plane, such as https://fleet.example.org:8443", s)
+		return "", fault.Usagef("%q is not a valid plane URL, such as https://fleet.example.org:8443", s)
 	}
 	return u, nil
 }
@@ -74,7 +74,7 @@ func (d Dirs) planeDir(url string) (string, error) {
 }
 
 // ErrNoPlane means that this computer has no stored login for the plane.
-var ErrNoPlane = errors.New("no login is stored on this computer")
+var ErrNoPlane = errors.New("you are not logged in on this workstation")
 
 // firstLogin returns a hint that explains how to log in to a plane for the first time.
 func firstLogin(url string) string {
@@ -101,7 +101,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 	url, err := NormalURL(d.ResolvePlane(url))
 	if err != nil {
 		if known := d.KnownPlanes(); len(known) > 0 {
-			err = fault.Of(err).WithHint("this computer knows %s", strings.Join(known, ", "))
+			err = fault.Of(err).WithHint("planes known to this workstation: %s", strings.Join(known, ", "))
 		}
 		return nil, err
 	}
@@ -277,10 +277,10 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 		}
 	}
 	if err := n.Machines().copyAddresses(p); err != nil {
-		return fmt.Errorf("cannot copy the stored order addresses for the plane's new URL: %w", err)
+		return fmt.Errorf("cannot copy the stored encryption keys for the plane's new URL: %w", err)
 	}
 	if err := n.Membership().copyTeam(p); err != nil {
-		return fmt.Errorf("cannot copy the choice of a team for the plane's new URL: %w", err)
+		return fmt.Errorf("cannot copy the team setting for the plane's new URL: %w", err)
 	}
 	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
 	// Reread and lock the old record, because fleet rotate ca may be changing its roots.

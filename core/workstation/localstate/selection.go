@@ -35,7 +35,7 @@ func (s Selection) Open(ctx context.Context, d Dirs) (*Plane, error) {
 // only without a login, because only fleet login replaces the root of a login.
 func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
 	if v.Settings == nil {
-		return s, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not name a plane", v.Dir).
+		return s, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not specify a plane", v.Dir).
 			WithSteps(remedy.Fix("update your copy of the directory, or ask an administrator to run", "team", "save", "--all"))
 	}
 	url, err := NormalURL(cmp.Or(s.URL, v.Settings.Plane))

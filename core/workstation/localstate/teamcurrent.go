@@ -52,8 +52,8 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 		if s.HasUnknown(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
 			entry, _ := s.plane.Entries().Get(id) // HasUnknown has read it
 			f := s.laterListAt(cmp.Or(entry.Name, id))
-			return f.AddSteps(remedy.Remove("if the machine has invented the list, run", "delete", id).
-				Destroying("the machine's labels, its waiting orders and its access"))
+			return f.AddSteps(remedy.Remove("if the machine forged the list, run", "delete", id).
+				Destroying("the machine's labels, waiting orders and access"))
 		}
 	}
 	return ctx.Err()
@@ -94,14 +94,14 @@ func (s Lists) hasSignedList(machine string, report wire.MachineSigners) bool {
 
 func (s Lists) laterListAt(party string) *fault.Error {
 	ifLost := []remedy.Step{
-		remedy.Fix("if a restore has lost that list, an administrator runs", "login", "--invite-file", "fleet.invite"),
-		remedy.Fix("otherwise, to fetch it without the new team key of a removal", "team", "merge"),
-		remedy.Look("fleet team sync --take-over replaces only another side of a fork, never a successor of your list"),
+		remedy.Fix("if the list was lost in a restore, an administrator must run", "login", "--invite-file", "fleet.invite"),
+		remedy.Fix("otherwise, to fetch the list (without the new team key that a removal creates)", "team", "merge"),
+		remedy.Look("fleet team sync --take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
 	if s.plane.Membership().FollowsDepot() {
-		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
-			WithSteps(remedy.Fix("to store it", "team", "status").By("the administrator who has changed the list")).AddSteps(ifLost...)
+		return fault.New(fault.Refused, "team_list_older", "%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
+			WithSteps(remedy.Fix("to upload it", "team", "status").By("the administrator who changed the member list")).AddSteps(ifLost...)
 	}
-	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
+	return fault.New(fault.Refused, "team_list_older", "%s has a member list that this workstation does not have, so fleet will not encrypt anything for the team", party).
 		WithSteps(PullStep).AddSteps(ifLost...)
 }

@@ -57,7 +57,7 @@ func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
 func KeyOfInvitation(invited invitation.Invitation) (*depot.Key, error) {
 	key, err := depot.ParseKey(invited.Key)
 	if err != nil {
-		return nil, fault.Usagef("cannot read the key of the invitation: %w", err)
+		return nil, fault.Usagef("cannot read the invitation's key: %w", err)
 	}
 	return key, nil
 }

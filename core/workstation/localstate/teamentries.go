@@ -73,9 +73,9 @@ func (s Entries) CheckNameIsFree(machine, name string) error {
 	}
 	for _, id := range s.plane.team.byName[name] {
 		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
-			return fault.New(fault.Refused, CodeNameTaken, "the team's machine %s has the name %s", id, name).
-				WithSteps(remedy.Remove("names in a team are unique, so choose another one; if that machine no longer exists, run", "delete", id).
-					Destroying("the machine's labels, its waiting orders and its access"))
+			return fault.New(fault.Refused, CodeNameTaken, "machine %s in the team is already named %s", id, name).
+				WithSteps(remedy.Remove("names must be unique within a team, so choose another; if that machine no longer exists, run", "delete", id).
+					Destroying("the machine's labels, waiting orders and access"))
 		}
 	}
 	return nil

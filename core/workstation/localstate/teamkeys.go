@@ -71,11 +71,11 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 		return ""
 	}
 	if v.Mode().InDepot() {
-		return "this computer lacks the team's key, which opens releases, images and earlier output; a limited key never gets it; a full member runs fleet team save, and gets it with a colleague's next command"
+		return "this workstation does not have the team's key, which decrypts releases, images and earlier output; limited keys never receive it; if you have full access, run fleet team save, and you will receive it when a colleague next runs a command"
 	}
 	own, err := d.DepotKey()
 	if err != nil || !slices.Contains(v.Readers(), own.Reader()) {
-		return "this computer is not in the team's directory, so it lacks the team's key; as a full member, run fleet team save, and push"
+		return "this workstation does not have the team's key because it is not in the team's directory; if you have full access, run fleet team save and push"
 	}
 	var holders []string
 	for _, person := range v.People {
@@ -93,5 +93,5 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // its file is spoiled
 		save += " --all"
 	}
-	return fmt.Sprintf("this computer lacks the team's key, which opens releases, images and earlier output; push, and ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)
+	return fmt.Sprintf("this workstation does not have the team's key, which decrypts releases, images and earlier output; push, then ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)
 }

@@ -85,16 +85,16 @@ func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
 // TeamUndecided returns the error for a checkout that lacks the accepted list, or has a fork. It says how to go on.
 func TeamUndecided(v *teamdir.View) error {
 	if !v.Behind {
-		return fault.New(fault.Refused, "team_forked", "the lists of members in %s have a fork", v.Dir).
+		return fault.New(fault.Refused, "team_forked", "the member list in %s has forked", v.Dir).
 			WithSteps(
-				remedy.Look("to see the sides", "team", "status"),
-				remedy.Fix("an administrator of both joins them with", "team", "merge"),
+				remedy.Look("to see both branches", "team", "status"),
+				remedy.Fix("an administrator on both branches can merge them with", "team", "merge"),
 			)
 	}
-	return fault.New(fault.Refused, "team_list_older", "%s does not have list %d, which this computer has accepted", v.Dir, v.List.Number).
+	return fault.New(fault.Refused, "team_list_older", "%s is missing member list %d, which this workstation has already accepted", v.Dir, v.List.Number).
 		WithSteps(
-			remedy.Fix("if your checkout is old, pull"),
-			remedy.Fix("if somebody has reverted the list, run", "team", "save", "--all"),
-			remedy.Fix("if the team has rejected the list, run fleet team forget, and then", "team", "use", v.Dir, "--team-pin", "PIN").WithPlaceholder(),
+			remedy.Fix("if your checkout is out of date, pull"),
+			remedy.Fix("if someone reverted the member list, run", "team", "save", "--all"),
+			remedy.Fix("if the team rejected that member list, run fleet team forget, and then", "team", "use", v.Dir, "--team-pin", "PIN").WithPlaceholder(),
 		)
 }

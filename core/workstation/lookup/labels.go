@@ -28,8 +28,8 @@ func dispute(s wire.LabelSelector, m wire.Machine, signed map[string]string) err
 	for _, key := range s.Keys() {
 		atPlane, inEntry := labelWord(m.Labels, key), labelWord(signed, key)
 		if atPlane != inEntry {
-			return fault.New(fault.Refused, "label_disputed", "left out: the plane has %s, but the team's entry has %s", printable.Line(atPlane), inEntry).
-				WithHint("update your checkout of the team; if they still differ, fleet overview names both ways to settle it")
+			return fault.New(fault.Refused, "label_disputed", "left out: the plane has %s, but the team's directory has %s", printable.Line(atPlane), inEntry).
+				WithHint("update your checkout of the team's directory; if they still differ, fleet overview shows both ways to resolve the conflict")
 		}
 	}
 	return nil
@@ -120,7 +120,7 @@ func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) er
 	}
 	for _, m := range machines {
 		if own := signed[m.ID]; own != nil && !selector.Match(own) {
-			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the labels in the team's entry do not match %s", printable.Shell(text))
+			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the machine's labels in the team's directory do not match %s", printable.Shell(text))
 		}
 	}
 	return nil

@@ -31,7 +31,7 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 		if len(late) == 0 {
 			return orders.Apply(ctx)
 		}
-		b.client.Progress.Notef("fleet: these machines have just begun %s, and go back too: %s", rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
+		b.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s", rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
 		more, err := b.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return Sent{}, err

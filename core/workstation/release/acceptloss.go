@@ -18,8 +18,8 @@ import (
 //
 // A team that is not upgraded can have programs that read no index. Only fleet run --accept-gap ends its gaps.
 
-const forgottenNote = "fleet forgets the lost changes, also those that only an absent machine knows.\n" +
-	"  Repeat the ones that you still want: versions, new files of --each, and fleet release back, promote or rm."
+const forgottenNote = "fleet will discard the lost changes, including any that only an absent machine knows about.\n" +
+	"  Repeat the ones that you still want: versions, new per-machine files, and fleet release back, promote or rm."
 
 // AcceptLoss prints the revisions that the depot has lost since a backup, and records that the releases continue without
 // them. It leaves no order. A gap from before the backup stays open, because the restore does not explain it.
@@ -49,7 +49,7 @@ func (b *Book) acceptGap(ctx context.Context, r *history.Release) error {
 		return fault.Of(r.RequireRings("fleet release sync --accept-gap")).WithSteps(remedy.Fix(history.RepublishHint))
 	}
 	if r.CheckExists() != nil {
-		b.client.Progress.Notef("The depot has no version of %s. If the name is mistyped, fleet release ls shows the right one.", r.Name)
+		b.client.Progress.Notef("The depot has no version of %s. If you mistyped the name, fleet release ls shows the correct one.", r.Name)
 	}
 	if err := b.acceptLoss(ctx, r, 0); err != nil || b.client.DryRun {
 		return err
@@ -68,7 +68,7 @@ func (b *Book) acceptLoss(ctx context.Context, r *history.Release, from int64) e
 	}
 	index := r.IndexWithoutGaps(b.shelf.Header(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
 	if !b.client.DryRun {
-		if err := storage.WriteDocument(ctx, b.shelf, r, index, "that "+r.Name+" goes on from what the depot has"); err != nil {
+		if err := storage.WriteDocument(ctx, b.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
 			return err
 		}
 	}

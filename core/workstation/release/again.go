@@ -32,7 +32,7 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	}
 	for _, m := range machines {
 		if m.Lost {
-			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.DisplayName(), phrase.Clean(m.Has.String()))
+			b.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s", m.DisplayName(), phrase.Clean(m.Has.String()))
 		}
 	}
 	return nil
@@ -68,7 +68,7 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 	}
 	content, partial := planner.Replace(r, machines, archives)
 	for _, label := range partial {
-		b.client.Progress.Notef("fleet: the other machines with %s keep its earlier entry; for all of them, use --again %[1]s", label)
+		b.client.Progress.Notef("fleet: the other machines with %s keep the previous per-machine file; to update all of them, use --again %[1]s", label)
 	}
 	if err := b.storeNewEntries(ctx, r, content); err != nil {
 		return err
@@ -105,9 +105,9 @@ func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, content 
 
 func (b *Book) noteEntries(r *history.Release, verb string, changed, same []string) {
 	if len(changed) > 0 {
-		b.client.Progress.Notef("%s the entries of %s in %s", verb, phrase.Names(changed), r.Name)
+		b.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.Names(changed), r.Name)
 	}
 	if len(same) > 0 {
-		b.client.Progress.Notef("the entries of %s in %s are the same as before", phrase.Names(same), r.Name)
+		b.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.Names(same), r.Name)
 	}
 }

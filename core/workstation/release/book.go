@@ -29,11 +29,11 @@ type Book struct {
 func checkSetUp(client *batch.Client) error {
 	switch team := client.Plane.Team(); {
 	case team == nil:
-		return fault.New(fault.Refused, "no_team", "releases need a team, also for one person").WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
+		return fault.New(fault.Refused, "no_team", "releases require a team, even for a single user").WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
 	case !team.Mode().HasChain():
-		return fault.New(fault.Refused, "team_not_upgraded", "releases need a team that is upgraded").WithSteps(remedy.Fix("", "team", "upgrade"))
+		return fault.New(fault.Refused, "team_not_upgraded", "releases require an upgraded team").WithSteps(remedy.Fix("", "team", "upgrade"))
 	case client.Depot == nil:
-		return fault.New(fault.Refused, "no_depot", "releases need a depot").WithSteps(remedy.Look("", "help", "depot"))
+		return fault.New(fault.Refused, "no_depot", "releases require a depot").WithSteps(remedy.Look("", "help", "depot"))
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 		return err
 	}
 	if len(unused) > 0 {
-		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, phrase.Names(unused))
+		s.client.Progress.Notef("fleet: %s keeps its previous per-machine files for %s, because no machine has such a name", r.Name, phrase.Names(unused))
 	}
 	set.NoteUnknown()
 	return nil

@@ -33,7 +33,7 @@ func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string,
 	v := r.LastNamed(version)
 	if version == "" {
 		if err := r.CheckComplete(); err != nil {
-			return wire.ReleaseMark{}, fault.Of(err).WithSteps(remedy.Fix("name a version that the depot has", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
+			return wire.ReleaseMark{}, fault.Of(err).WithSteps(remedy.Fix("specify a version that is in the depot", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
 		}
 		v = cmp.Or(r.LastGood(), r.Latest())
 	}
@@ -65,7 +65,7 @@ func fillDirectory(dir string, fill func(scratch string) error) error {
 		return err
 	}
 	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
-		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithSteps(remedy.Fix("name a new directory"))))
+		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithSteps(remedy.Fix("specify a new directory"))))
 	}
 	scratch, err := os.MkdirTemp(dir, ".incomplete-")
 	if err != nil {
@@ -132,7 +132,7 @@ func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.
 			err = unpackEntry(entry.Archive, dir, filepath.Join(dir, "each", name))
 		}
 		if err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
-			return fmt.Errorf("cannot write the entry of %s: %w", printable.Line(name), err)
+			return fmt.Errorf("cannot write the per-machine file for %s: %w", printable.Line(name), err)
 		}
 	}
 	return nil
@@ -149,7 +149,7 @@ func unpackEntry(archive []byte, parent, path string) error {
 	}
 	top, err := os.ReadDir(scratch)
 	if err != nil || len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the symlink
-		return cmp.Or(err, errors.New("it is not one file or directory"))
+		return cmp.Or(err, errors.New("it is not a single file or directory"))
 	}
 	return os.Rename(filepath.Join(scratch, top[0].Name()), path)
 }

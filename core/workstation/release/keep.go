@@ -37,7 +37,7 @@ func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
 		}
 		does := "runs " + describeWork(v.Content.Work) + " on"
 		if v.NewEntries {
-			does = "replaces the entries of"
+			does = "replaces the per-machine files for"
 		}
 		signed := time.UnixMilli(v.Number).Format(time.DateTime)
 		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.CheckUsable(v)).Msg, signed, does, v.Selection()))
@@ -48,7 +48,7 @@ func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
 func (b *Book) requireAdmin(r *history.Release) error {
 	own, err := b.shelf.OwnKey(r)
 	if err == nil && !own.Admin {
-		return fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team keeps a release that is held")
+		return fault.New(fault.Refused, wire.CodeForbidden, "only a team administrator can keep a release that is on hold")
 	}
 	return err
 }

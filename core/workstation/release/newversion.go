@@ -66,7 +66,7 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 		}
 	}
 	if orders == 0 && v.HasBatch() {
-		s.client.Progress.Notef("fleet: %s is not published, because no machine can get it", v.Mark())
+		s.client.Progress.Notef("fleet: %s was not published because no machine can receive it", v.Mark())
 		return s.submit(ctx, ready)
 	}
 	v.Canary = min(v.Content.Pacing.Canary, orders)
@@ -76,7 +76,7 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 	}
 	if err := s.withSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it all the same
 		s.dropRefused(ctx, r, v, err)
-		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
+		return Sent{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
 	}
 	sent, err := s.submit(ctx, ready)
 	if err != nil && !v.Removes() {
@@ -163,7 +163,7 @@ func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveWithin)
 	defer cancel()
 	if s.shelf.Remove(ctx, r, pieces) != nil {
-		return errors.New("a part of them stays in the depot for a day")
+		return errors.New("some of them will remain in the depot for a day")
 	}
 	return nil
 }

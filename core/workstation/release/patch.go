@@ -205,7 +205,7 @@ func (s *scratchFiles) copyArchive(archive io.Reader, want *depot.KeptFiles) (*i
 		hash := sha256.New()
 		_, err := io.Copy(io.MultiWriter(w, hash), io.LimitReader(archive, depot.FilesLimit))
 		if err == nil && hex.EncodeToString(hash.Sum(nil)) != want.SHA256 {
-			return errors.New("the files have changed since their upload")
+			return errors.New("the files have changed since they were uploaded")
 		}
 		return err
 	})

@@ -59,5 +59,5 @@ func (ready *prepared) effectOn(a *batch.Addressee) planner.Effect {
 }
 
 func skippedFor(err error) planner.Effect {
-	return planner.Effect{Action: planner.Skipped, Reason: strings.TrimPrefix(fault.Of(err).Msg, "no order, because ")}
+	return planner.Effect{Action: planner.Skipped, Reason: strings.TrimPrefix(fault.Of(err).Msg, "no order was created because ")}
 }

@@ -198,7 +198,7 @@ func (s *sender) checkOwnLimits(r *history.Release, job *batch.Job) error {
 	now := time.Now()
 	if err := order.Allows(own.Signer, job.Sample(now), now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
-			WithSteps(remedy.Fix("an administrator sets the limits of a key with fleet team add"))
+			WithSteps(remedy.Fix("an administrator can change a key's limits with fleet team add"))
 	}
 	return nil
 }

@@ -119,7 +119,7 @@ func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) er
 		}
 	}
 	if len(added) > 0 {
-		b.client.Progress.Notef("%s the entries of %s to %s", verb, phrase.Names(added), r.Name)
+		b.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.Names(added), r.Name)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 func (b *Book) NoteUnknownFreeze(labels map[string]string) {
 	for _, name := range releasestate.FrozenReleases(labels) {
 		if name != releasestate.FreezeAll && !slices.ContainsFunc(b.releases, func(r *history.Release) bool { return r.Name == name }) {
-			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s takes the name of a release, or all", name, releasestate.FreezeLabel)
+			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s must be a release name or all", name, releasestate.FreezeLabel)
 		}
 	}
 }

@@ -117,15 +117,15 @@ func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
 	name := s.release.Name
 	notef := s.client.Progress.Notef
 	for _, m := range s.needs.CannotLeave {
-		notef("fleet: %s keeps the check of %s, because its agent or the plane is too old; after the update, run: fleet release sync", m.DisplayName(), name)
+		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync", m.DisplayName(), name)
 	}
 	for _, m := range s.needs.Concerned {
 		if move, moved := moves[m.ID]; moved && move.Entry.Name == "" {
-			notef("fleet: warning: %s no longer has the name or label %s, and needs a new entry of %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), move.Left, name)
+			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), move.Left, name)
 		}
 	}
 	if s.needs.NoGood {
-		notef("fleet: %s has no good version yet, so no machine catches up with it", name)
+		notef("fleet: %s has no good version yet, so no machine will catch up with it", name)
 	}
 }
 
@@ -166,7 +166,7 @@ func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 		}
 		steps = append(steps, step)
 		if window := ready.VersionWindow(r); !s.needs.TakesWindow(ready.Delivery) && len(step.Machines) > 0 && !window.IsZero() {
-			s.client.Progress.Notef("fleet: machines install %s only in its window %s", ready.Version.Mark(), window)
+			s.client.Progress.Notef("fleet: machines install %s only during its window %s", ready.Version.Mark(), window)
 		}
 	}
 	return steps, nil

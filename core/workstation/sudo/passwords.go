@@ -71,7 +71,7 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	}
 	err = r.try(p.untried)
 	if isWrong(err) {
-		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent, because %s has refused it", r.Host.Login)
+		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
 		// If it was only a typing error, the groups merge again below.
 		return cmp.Or(k.setGroup(ctx, r.Host, group(rand.Text())), err)
 	}
@@ -100,9 +100,9 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	if err := k.setGroup(ctx, r.Host, own.group); err != nil {
 		return err
 	}
-	remark := "it differs from that of the other hosts"
+	remark := "it differs from the other hosts' password"
 	if k.lastOther != nil {
-		remark = "it differs too; Enter sends that of " + printable.Line(k.lastOtherLogin)
+		remark = "it also differs; press Enter to use the password for " + printable.Line(k.lastOtherLogin)
 	}
 	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastOther)
 	if err != nil {
@@ -130,13 +130,13 @@ func (k *Keeper) askPassword(ctx context.Context, host Host, remark string, pres
 		return nil, ErrNobody
 	}
 	if k.failure == nil {
-		text, k.failure = k.Person.Password(ctx, "sudo password of "+printable.Line(host.Login)+remark+": ")
+		text, k.failure = k.Person.Password(ctx, "sudo password for "+printable.Line(host.Login)+remark+": ")
 	}
 	if text != nil && len(text) == 0 {
 		text = preset
 	}
 	if k.failure == nil && len(text) == 0 {
-		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have given no sudo password")
+		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "no sudo password was entered")
 	}
 	if k.failure != nil {
 		return nil, k.failure

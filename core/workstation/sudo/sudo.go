@@ -47,7 +47,7 @@ type Person interface {
 }
 
 // ErrNobody means that there is neither a terminal nor an askpass program.
-var ErrNobody = errors.New("nobody can be asked")
+var ErrNobody = errors.New("cannot prompt for input")
 
 // Keeper has the passwords of one command. It is safe for concurrent use.
 type Keeper struct {
@@ -94,8 +94,8 @@ func (k *Keeper) Answer(ctx context.Context, r Request) error {
 		err = k.send(ctx, r)
 	}
 	if errors.Is(err, ErrNobody) {
-		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password, and fleet cannot ask for it now", r.Host.Login).
-			WithHint("fleet exec and the like ask at their start, at a terminal or through SSH_ASKPASS")
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password, but fleet cannot prompt for it now", r.Host.Login).
+			WithHint("commands such as fleet exec prompt when they start, on a terminal or through SSH_ASKPASS")
 	}
 	return err
 }
@@ -119,8 +119,8 @@ func (k *Keeper) confirm(ctx context.Context, r Request) error {
 		}
 	}
 	if !k.answers[r.Host] {
-		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have not confirmed that %s may learn your sudo password", r.Host.Login).
-			WithHint("run the command at a terminal once, and answer yes")
+		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have not approved sending your sudo password to %s", r.Host.Login).
+			WithHint("run the command once in a terminal and answer yes")
 	}
 	return durable.UpdateJSON(ctx, file, &stored, func() error {
 		for host, yes := range k.answers {
@@ -142,7 +142,7 @@ func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err er
 	}
 	var hosts []Host
 	var question strings.Builder
-	question.WriteString("sudo needs your password. These hosts would learn it:\n")
+	question.WriteString("sudo needs your password, which would be sent to these hosts:\n")
 	for _, host := range append(r.All(), r.Host) {
 		isPinnedNow := host == Host{Login: r.Host.Login}
 		if !isPinnedNow && !slices.Contains(stored, host) && !slices.Contains(hosts, host) {

@@ -90,7 +90,7 @@ type typist struct {
 
 func (p *typist) Password(_ context.Context, prompt string) ([]byte, error) {
 	p.prompts++
-	letter := p.types[prompt[len("sudo password of ")]-'0']
+	letter := p.types[prompt[len("sudo password for ")]-'0']
 	return bytes.TrimSuffix([]byte{letter}, []byte(" ")), nil
 }
 

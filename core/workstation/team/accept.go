@@ -48,7 +48,7 @@ func Identify(dir, pin string) (teamdir.Origin, error) {
 	origin, err := teamdir.Identify(dir, pin)
 	switch {
 	case errors.Is(err, teamdir.ErrNoTeam):
-		return origin, fault.New(fault.NotFound, "no_team", "%s is not the directory of a team", dir).
+		return origin, fault.New(fault.NotFound, "no_team", "%s is not a team directory", dir).
 			WithSteps(
 				remedy.Fix("check out your team's directory there"),
 				remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
@@ -82,15 +82,15 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.List.Team != id:
 			return unconfirmedTeam(dir, pin)
 		case errors.Is(err, teamdir.ErrOtherSide):
-			return fault.New(fault.Refused, CodeForked, "this computer is on another side of a fork than the pin %s", pin).
-				WithSteps(remedy.Remove("to take the pin's side, first run", "team", "forget", dir).
-					Destroying("this computer's record of the team"))
+			return fault.New(fault.Refused, CodeForked, "this workstation and the pin %s are on different branches of a forked member list", pin).
+				WithSteps(remedy.Remove("to switch to the pin's branch, first run", "team", "forget", dir).
+					Destroying("this workstation's record of the team"))
 		case err != nil:
 			return err
 		case next.View.Mode().HasChain() && !chained:
 			return errChained
 		case chained && !next.View.Mode().HasChain():
-			return fmt.Errorf("%s has changed while fleet read it", dir)
+			return fmt.Errorf("%s changed while fleet was reading it", dir)
 		}
 		if chained {
 			if err := recordArrivals(state, &accepted, next); err != nil {
@@ -126,14 +126,14 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 func unconfirmedTeam(dir, pin string) error {
 	switch {
 	case pin == "":
-		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this computer has not confirmed the team in %s", dir).
+		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this workstation has not verified the team in %s", dir).
 			WithSteps(remedy.Fix("ask an administrator to run fleet team status; then pass the pin with --team-pin, or the administrator's fingerprint with --team-admin"))
 	case strings.HasPrefix(pin, "sha256:"):
-		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid list of members with the pin %s", dir, pin).
-			WithSteps(remedy.Fix("update your copy of the directory, and compare the pin with that in an administrator's fleet team status"))
+		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid member list with the pin %s", dir, pin).
+			WithSteps(remedy.Fix("update your copy of the directory, and compare the pin with the output of fleet team status on an administrator's workstation"))
 	}
-	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has signed no list of members in %s", pin, dir).
-		WithSteps(remedy.Fix("update your copy of the directory, and compare the fingerprint with that in an administrator's fleet team status"))
+	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has not signed any member list in %s", pin, dir).
+		WithSteps(remedy.Fix("update your copy of the directory, and compare the fingerprint with the output of fleet team status on an administrator's workstation"))
 }
 
 // writeDerived writes the state files that commands read. It writes the view last, because the view's stamp marks the

@@ -60,7 +60,7 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 	listKeys := remedy.Look("to list the keys", "team", "status")
 	if len(named) == 0 {
 		if rightsDiffer {
-			return nil, fault.Usagef("--key is missing, because the keys of %s have different rights", a.Name).WithSteps(listKeys)
+			return nil, fault.Usagef("--key is required because the keys of %s have different permissions", a.Name).WithSteps(listKeys)
 		}
 		for _, key := range listed {
 			keys = append(keys, key.Signer)
@@ -70,14 +70,14 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 		present, isListed := teamlist.FindKey(listed, key.Fingerprint)
 		switch {
 		case !isFull(key):
-			return nil, fault.Usagef("the line of the key %s has limits, so --keep-limits cannot be used", key.Fingerprint)
+			return nil, fault.Usagef("cannot use --keep-limits because the line for key %s specifies its own limits", key.Fingerprint)
 		case isListed:
 			key = present.Signer
 		case key.Key == "":
-			return nil, fault.Usagef("the list has no key %s of %s", key.Fingerprint, a.Name).WithSteps(listKeys)
+			return nil, fault.Usagef("the member list has no key %s for %s", key.Fingerprint, a.Name).WithSteps(listKeys)
 		case rightsDiffer:
-			return nil, fault.Usagef("the keys of %s have different rights, so a new key cannot copy them", a.Name).
-				WithSteps(remedy.Fix("omit --keep-limits, and give all limits of the new key"), listKeys)
+			return nil, fault.Usagef("the keys of %s have different permissions, so fleet cannot tell which to copy to the new key", a.Name).
+				WithSteps(remedy.Fix("omit --keep-limits and specify all of the new key's limits"), listKeys)
 		default:
 			key.OrdersOnly = listed[0].OrdersOnly
 			key.Limits = listed[0].Limits
@@ -96,10 +96,10 @@ func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, 
 	if size.Percent() < warnAtPercent || next.Within(was) {
 		return "", nil
 	}
-	usage := fmt.Sprintf("%d lists (limit %d) with %.1f MiB (limit %d MiB), and its members have %d KiB (limit %d KiB)",
+	usage := fmt.Sprintf("%d member lists (limit %d) totaling %.1f MiB (limit %d MiB), and its members take up %d KiB (limit %d KiB)",
 		size.TeamLists, teamlist.MaxTeamLists, float64(size.TeamBytes)/(1<<20), teamlist.MaxTeamBytes>>20, size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
 	if size.Percent() <= 100 {
-		return "the team has " + usage + "; at a limit, you can only remove and narrow keys", nil
+		return "the team has " + usage + "; once a limit is reached, you can only remove or restrict keys", nil
 	}
 	hint := "to start a new team, run fleet team forget --keep-machines, fleet team init with a new directory, and fleet team sync --take-over"
 	if size.RosterBytes > teamlist.MaxRosterBytes {

@@ -73,19 +73,19 @@ func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accep
 	return earlier, sinceFault(err)
 }
 
-const omitSinceHint = "to go on now, omit --since; then check the machines and members, because the thief's changes stay"
+const omitSinceHint = "to continue now, omit --since; then review the machines and members, because the attacker's changes will remain"
 
 func errSinceWithoutChain() error {
-	return fault.New(fault.Refused, "team_not_upgraded", "--since needs a team that was upgraded before that time").WithSteps(remedy.Fix(omitSinceHint))
+	return fault.New(fault.Refused, "team_not_upgraded", "--since requires a team that was upgraded before that time").WithSteps(remedy.Fix(omitSinceHint))
 }
 
 func sinceFault(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fault.New(fault.Refused, "team_no_record", "cannot go back to the time of --since: %w", err).
+	return fault.New(fault.Refused, "team_no_record", "cannot restore the state as of --since: %w", err).
 		WithSteps(
-			remedy.Fix("use a computer that was in the team at that time, or name a later time"),
+			remedy.Fix("use a workstation that was in the team at that time, or specify a later time"),
 			remedy.Fix(omitSinceHint),
 		)
 }

@@ -95,7 +95,7 @@ func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners
 	var parts []string
 	verbs := []string{"add ", "remove ", "keep the other signer "}
 	if list.TakeOver {
-		verbs[2] = "remove, if the former team has added it, "
+		verbs[2] = "remove (if the previous team added it) "
 	}
 	for i, people := range [][]string{added, removed, kept} {
 		if len(people) > 0 {

@@ -33,9 +33,9 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 		dropped = teamdir.FoldMachines(dropped)
 		adopted = teamdir.FoldMachines(adopted)
 	}
-	noteAll(s, "The next list does this:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
-	noteAll(s, "fleet drops these changes by the keys:", dropped)
-	noteAll(s, "These changes by the keys stay, and you vouch for them:", append(kept, adopted...))
+	noteAll(s, "The next member list makes these changes:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
+	noteAll(s, "These changes made with the keys will be discarded:", dropped)
+	noteAll(s, "These changes made with the keys will be kept, and you vouch for them:", append(kept, adopted...))
 	choice.explain(s)
 	if err := agree(); err != nil {
 		return err
@@ -60,7 +60,7 @@ func (r *Removal) noteImages(s Printer, images []teamdir.Image) {
 	for _, image := range images {
 		if image.By == r.Name && !image.Retired && !named[image.Name] {
 			named[image.Name] = true
-			s.Notef("%s has built the image %s; if a stolen computer still had its file, run: fleet image retire %s", r.Name, image.Name, printable.Shell(image.Name))
+			s.Notef("%s built the image %s; if the image file was still on a stolen workstation, run: fleet image retire %s", r.Name, image.Name, printable.Shell(image.Name))
 		}
 	}
 }
@@ -107,7 +107,7 @@ func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)
 	if len(removals) == 0 {
 		return nil
 	}
-	noteAll(s, "This computer keeps these removals by a key that has left:", removals)
+	noteAll(s, "This workstation keeps these removals, which were made by a key that is no longer in the team:", removals)
 	if agreed, err := confirm(); err != nil || !agreed {
 		return err
 	}

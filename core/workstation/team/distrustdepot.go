@@ -96,12 +96,12 @@ func (c depotChoice) explain(out Printer) {
 		out.Notef("The team keeps its depot %s, which it already had at %s. If the key was stolen before that, choose another with fleet depot use.", c.after.URL, printable.Time(c.knownSince))
 		return
 	case c.after == c.before:
-		out.Notef("The team keeps its depot %s, which you have chosen or joined with.", c.after.URL)
+		out.Notef("The team keeps its depot %s, which you chose or used to join.", c.after.URL)
 		return
 	case c.after.URL == "":
-		out.Notef("A thief may have chosen the team's depot, and this computer knows no other, so the team is left without one.")
+		out.Notef("An attacker may have chosen the team's depot, and this workstation knows of no other, so the team will have no depot.")
 	default:
-		out.Notef("A thief may have changed the team's depot, so the team returns to %s.", c.after.URL)
+		out.Notef("An attacker may have changed the team's depot, so the team will revert to %s.", c.after.URL)
 	}
 	if c.before.URL != "" {
 		out.Notef("  if you know that the dropped depot is yours, run afterwards: %s", useDepotCommand(c.before))

@@ -173,11 +173,11 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 		return ctx.Err()
 	}
 	if err != nil {
-		s.Notef("fleet: the team gets no link for %s: %s", m.Label(), fault.Of(err).Msg)
+		s.Notef("fleet: not sharing the link for %s with the team: %s", m.Label(), fault.Of(err).Msg)
 		return nil
 	}
 	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
-		s.Notef("fleet: the team's link for %s has this command, which must contain no secret: %s", m.Label(), shared.Program())
+		s.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.Label(), shared.Program())
 	}
 	m.Link = shared
 	m.Pins = nil
@@ -205,7 +205,7 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	var jumps []string
 	for _, hop := range route.Jumps {
 		if hop.ProxyCommand != "" || hop.HostKeyAlias != "" {
-			return nil, fmt.Errorf("the jump host %s needs your SSH configuration", hop.Alias)
+			return nil, fmt.Errorf("the jump host %s depends on your SSH configuration", hop.Alias)
 		}
 		jumps = append(jumps, jumpOf(hop, personal))
 	}
@@ -215,7 +215,7 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	}
 	namesHome := func(text string) bool { return len(home) > 1 && strings.Contains(text, home+"/") }
 	if link.ProxyCommand != "" && (target.ProxyFD || namesHome(link.ProxyCommand)) {
-		return nil, errors.New("its ProxyCommand names a file in your home directory, or needs ProxyUseFdpass")
+		return nil, errors.New("its ProxyCommand refers to a file in your home directory, or needs ProxyUseFdpass")
 	}
 	if t := target.Transport; t != nil {
 		link.Transport = t.Name
@@ -223,7 +223,7 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	}
 	for key, value := range link.TransportOptions {
 		if namesHome(value) {
-			return nil, fmt.Errorf("its transport option %s names a file in your home directory", key)
+			return nil, fmt.Errorf("its transport option %s refers to a file in your home directory", key)
 		}
 	}
 	return link, link.Check()

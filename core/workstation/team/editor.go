@@ -88,7 +88,7 @@ func (t *Editor) checkDecided() error {
 	case v.Mode().HasChain() && (v.Behind || v.Chain.Withheld):
 		return localstate.TeamUndecided(v)
 	case v.Behind:
-		return fault.New(fault.Refused, "team_list_older", "it does not have list %d, which this computer has accepted", v.List.Number).
+		return fault.New(fault.Refused, "team_list_older", "it is missing member list %d, which this workstation has already accepted", v.List.Number).
 			WithSteps(
 				remedy.Fix("update your copy of "+v.Dir),
 				remedy.Look("for details", "team", "status"),
@@ -106,10 +106,10 @@ func (t *Editor) findMember() error {
 	t.fingerprint = ssh.FingerprintSHA256(public)
 	me, key := v.Holder(t.fingerprint)
 	if key == nil || key.Limited {
-		return fault.New(fault.Refused, "not_a_member", "your key %s is not that of a member", t.fingerprint).
+		return fault.New(fault.Refused, "not_a_member", "your key %s does not belong to a team member", t.fingerprint).
 			WithSteps(
 				localstate.PullStep,
-				remedy.Fix("ask a member to do this, or ask an administrator for a member's rights"),
+				remedy.Fix("ask a member to do this, or ask an administrator to make you a member"),
 			)
 	}
 	t.me = *me
@@ -155,10 +155,10 @@ func (t *Editor) RequireAdmin() error {
 	_, key := t.Accepted.View.Holder(t.fingerprint)
 	switch {
 	case !t.me.Admin:
-		return fault.New(fault.Refused, "not_an_admin", "only an administrator of the team can change its members").WithSteps(remedy.Look("to list the administrators", "team", "status"))
+		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").WithSteps(remedy.Look("to list the administrators", "team", "status"))
 	case roleOf(t.me, *key) != RoleAdmin:
-		return fault.New(fault.Refused, "not_an_admin", "your key %s cannot change the list of members, because it has limited rights or was added with fleet team add-key", t.fingerprint).
-			WithSteps(remedy.Fix("with a key of an administrator that is in the list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
+		return fault.New(fault.Refused, "not_an_admin", "your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.fingerprint).
+			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func listFault(err error) error {
 	case errors.Is(err, teamdir.ErrOwnKey):
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", err).
 			WithSteps(
-				remedy.Fix("ask another administrator, or sign with another key of yours: --sign-key FILE"),
+				remedy.Fix("ask another administrator, or sign with another of your keys: --sign-key FILE"),
 				remedy.Fix("to replace your key", "team", "replace-key", "FILE").WithPlaceholder(),
 			)
 	}
@@ -212,14 +212,14 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		if t.session.ToDo != nil {
 			adopted = phrase.Count(len(replaced.Adopted), "machine", "machines")
 		}
-		t.session.Notef("you now vouch for the entries that the key had signed: %s", adopted)
+		t.session.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
 	if len(replaced.Dropped) > 0 {
 		dropped := machineLabels(replaced.Dropped)
 		if t.session.ToDo != nil {
 			dropped = strings.Join(nameset.Fold(labelsOf(replaced.Dropped)), ", ")
 		}
-		t.session.toDo().Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", dropped)
+		t.session.toDo().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
 	}
 	if v := &t.Accepted.View; v.Mode().HasChain() {
 		notePinsToRenew(t.session.toDo(), &before, v)
@@ -232,8 +232,8 @@ func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
 	if !v.Mode().HasChain() || v.Chain.Pin == written {
 		return nil
 	}
-	return fault.New(fault.Refused, "team_invalid", "fleet has written the next list, but cannot accept it, so the change is not in force").
-		WithSteps(remedy.Look("to see the files that are in the way", "team", "status"))
+	return fault.New(fault.Refused, "team_invalid", "fleet wrote the new member list but cannot accept it, so the change has not taken effect").
+		WithSteps(remedy.Look("to see the conflicting files", "team", "status"))
 }
 
 func machineLabels(machines []teamdir.Machine) string { return strings.Join(labelsOf(machines), ", ") }
@@ -264,9 +264,9 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
 			s.Notef("  %s has an earlier pin in an invitation or in FLEET_TEAM_PIN; for a new invitation: %s", person.Name, InviteCommand(person.Name))
 		case v.Mode().InDepot():
-			s.Notef("  %s has no computer in the team yet, and needs a new invitation: %s", person.Name, InviteCommand(person.Name))
+			s.Notef("  %s has no workstation in the team yet and needs a new invitation: %s", person.Name, InviteCommand(person.Name))
 		default:
-			s.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)
+			s.Notef("  %s has no workstation in the team yet: send them the pin for fleet team use --team-pin", person.Name)
 		}
 	}
 }

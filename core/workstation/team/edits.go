@@ -29,7 +29,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 	case holder != nil:
 		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
 	case v.List.IsFormer(key.Fingerprint):
-		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
+		return fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", key.Fingerprint).
 			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
 	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
 		list := v.List.Clone()
@@ -58,7 +58,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	switch {
 	case err != nil:
 	case len(keys) == 0 && r.Distrust:
-		s.Notef("fleet: an earlier list has removed these keys, so --distrust drops nothing now")
+		s.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
 	case len(keys) == 0:
 	case r.Distrust && editor.Accepted.View.Mode().HasChain():
 		err = r.distrust(ctx, editor, list.Roster, agree)

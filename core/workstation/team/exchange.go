@@ -131,7 +131,7 @@ func ExchangeAt(ctx context.Context, s Session, at depot.Location) error {
 			return exchangeFault(err)
 		}
 	}
-	return fault.New(fault.Refused, "depot_refused", "the depot does not keep what this computer gives it").WithSteps(remedy.Fix("to try again, run", "team", "status"))
+	return fault.New(fault.Refused, "depot_refused", "the depot is not retaining the files that this workstation uploads").WithSteps(remedy.Fix("to try again, run", "team", "status"))
 }
 
 // exchangeOnce reports whether the depot has changed, so that another round must follow.
@@ -179,7 +179,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		return again, err
 	}
 	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
-		s.Notef("fleet: the depot lacks %s in %s; their signer stores them with: fleet team save --all", phrase.Count(strays, "file", "files"), v.Dir)
+		s.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all", phrase.Count(strays, "file", "files"), v.Dir)
 	}
 	m.tendKeyBackup(ctx, s)
 	return false, m.Settle(ctx, &editor.Accepted.View)
@@ -228,7 +228,7 @@ func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
 	if len(adopted) == 0 {
 		return err
 	}
-	editor.session.Notef("fleet: you also vouch for what a removed key has stored before the depot got its removal: %s", phrase.Names(adopted))
+	editor.session.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s", phrase.Names(adopted))
 	return editor.finishWrite(ctx, err)
 }
 
@@ -292,8 +292,8 @@ func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
 	if len(race.Contested) > 0 {
-		return fault.New(fault.Refused, CodeForked, "%s has changed the list at the same time, and both changes concern %s", colleague, strings.Join(race.Contested, ", ")).
-			WithSteps(remedy.Fix("to see and join both changes, run", "team", "merge"))
+		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s", colleague, strings.Join(race.Contested, ", ")).
+			WithSteps(remedy.Fix("to review and merge both changes, run", "team", "merge"))
 	}
 	if err := t.findMember(); err != nil {
 		return err
@@ -302,7 +302,7 @@ func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	if err != nil {
 		return listFault(err)
 	}
-	t.session.Notef("fleet: %s has changed the list at the same time; the next list joins both", colleague)
+	t.session.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
 	return t.finishList(ctx, replaced, true)
 }
 
@@ -313,16 +313,16 @@ func exchangeFault(err error) error {
 	switch {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return fault.New(fault.Refused, "no_team_key", "%w", err).
-			WithSteps(remedy.Fix("a member's computer gets it with the next command of the administrator who has last changed the list; a limited key needs a new file from fleet team add --invite"))
+			WithSteps(remedy.Fix("a member's workstation receives it when the administrator who last changed the member list next runs a command; a limited key needs a new file from fleet team add --invite"))
 	case errors.Is(err, teamdir.ErrForeignList):
 		return fault.New(fault.Refused, "team_invalid", "%w", err).
 			WithSteps(
-				remedy.Fix("its signer stores it with", "team", "save", "--all"),
-				remedy.Remove("if the team has rejected it, remove its file, and before you join again", "team", "forget").
-					Destroying("this computer's record of the team"),
+				remedy.Fix("whoever signed it can upload it with", "team", "save", "--all"),
+				remedy.Remove("if the team rejected it, remove its file, and run this before you join again", "team", "forget").
+					Destroying("this workstation's record of the team"),
 			)
 	case errors.Is(err, teamdir.ErrOtherList):
-		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator fetches and joins it with", "team", "merge"))
+		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator can fetch and merge it with", "team", "merge"))
 	}
 	return localstate.DepotFault(err)
 }

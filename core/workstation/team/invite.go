@@ -99,8 +99,8 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 	m.Pass.Token = secret.Text{}         // an earlier pass can be that of another key
 	m.Pass.RenewsFirst = invited.Lasting // a person must not be asked for a touch while the depot is down
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
-		return fault.New(fault.Refused, "invitation_ended", "the invitation was used or replaced, has expired, or is for another SSH key").
-			WithSteps(remedy.Fix("ask an administrator for a new one, from", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
+		return fault.New(fault.Refused, "invitation_ended", "the invitation is already used, replaced, expired or for another SSH key").
+			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
 	}
 	return exchangeFault(err)
 }

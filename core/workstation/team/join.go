@@ -27,9 +27,9 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 			return err
 		}
 		if known != nil && known.List.Team != id {
-			return fault.New(fault.Refused, "other_team", "this computer already uses another team, in %s", dir).
+			return fault.New(fault.Refused, "other_team", "this workstation already uses another team, in %s", dir).
 				WithSteps(remedy.Remove("if you have left that team, run", "team", "forget", dir).
-					Destroying("this computer's record of the team"))
+					Destroying("this workstation's record of the team"))
 		}
 	}
 	return nil
@@ -67,6 +67,6 @@ func AddComputer(ctx context.Context, s Session) error {
 	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.Reader()); err != nil {
 		return err
 	}
-	s.noteToCommit("added this computer to %s; commit that, so that it can read the output of your colleagues' orders", filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
+	s.noteToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders", filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
 	return editor.reread(ctx)
 }

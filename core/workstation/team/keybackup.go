@@ -60,7 +60,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 	if facts.exists {
 		os.Remove(seen)
 	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedHere && !localstate.Exists(seen) {
-		s.Notef("fleet: another computer has turned your key backup off; to turn it on: fleet team backup")
+		s.Notef("fleet: your key backup was turned off from another workstation; to turn it on: fleet team backup")
 		durable.WriteFile(seen, nil, 0o600) // otherwise the next command says it again
 	}
 	var err error
@@ -71,7 +71,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 		}
 	case withdrawBackup:
 		if err = m.clearKeyBackups(ctx, s, ""); err == nil {
-			s.Notef("fleet: the depot no longer keeps the team's key for your SSH key; the other administrator can invite your next computer")
+			s.Notef("fleet: the depot no longer keeps a backup of the team's key for your SSH key; the other administrator can invite your next workstation")
 		}
 	case markDeclined:
 		err = m.clearKeyBackups(ctx, s, declinedMark)
@@ -83,8 +83,8 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 
 func explainKeyBackup(s Session) {
 	at := s.Plane.Team().Settings.Depot
-	s.Notef("While you are the only administrator, the depot keeps the team's key, sealed for your SSH key. To decline: fleet team backup --off")
-	s.Notef("Keep a copy of your private key file, and this command for a new computer:")
+	s.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
+	s.Notef("Keep a copy of your private key file and of this command, which sets up a new workstation:")
 	s.Notef("  %s", printable.Shell("fleet", "team", "recover", at.URL, "--pin", at.Pin))
 }
 
@@ -97,7 +97,7 @@ func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 		return err
 	}
 	if !slices.ContainsFunc(teamKeys, func(key *depot.Key) bool { return key.Reader() == v.Chain.Key }) {
-		return errors.New("this computer lacks the team's key")
+		return errors.New("this workstation does not have the team's key")
 	}
 	defer s.Key.Close()
 	backup, err := teamdir.SignKeyBackup(v, teamKeys, s.Key)
@@ -143,7 +143,7 @@ func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[stri
 	if err := m.Pass.Keep(secret.Text{}); err != nil { // the stored pass may belong to another key
 		return err
 	}
-	return errors.New("the depot does not return what this computer has stored")
+	return errors.New("the depot did not return the data that this workstation uploaded")
 }
 
 // BackUpKey stores a key backup now, also if the person has declined it before.

@@ -67,7 +67,7 @@ func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
 	var needs string
 	switch {
 	case !IsSoleAdmin(v, fingerprint):
-		return fault.New(fault.Refused, CodeNoKeyBackup, "only a team's sole administrator has a key backup").WithSteps(askForInvitation())
+		return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup is available only to a team's sole administrator").WithSteps(askForInvitation())
 	case !v.Mode().InDepot():
 		needs = "a team whose directory is in the built-in depot"
 	case !teamdir.CanSealFor(*key):
@@ -75,17 +75,17 @@ func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
 	default:
 		return nil
 	}
-	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup needs %s", needs).WithSteps(SecondAdmin())
+	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup requires %s", needs).WithSteps(SecondAdmin())
 }
 
 // SecondAdmin returns the step that protects a team without a key backup.
 func SecondAdmin() remedy.Step {
-	return remedy.Fix("to keep the team if you lose this computer, add a second administrator",
+	return remedy.Fix("to keep access to the team if you lose this workstation, add a second administrator",
 		"team", "add", "NAME", "--key", "FILE", "--admin", "--invite", "NAME.invite").WithPlaceholder()
 }
 
 func askForInvitation() remedy.Step {
-	return remedy.Fix("to invite a new computer", "team", "add", "NAME", "--invite", "FILE").By("another administrator").WithPlaceholder()
+	return remedy.Fix("to invite a new workstation", "team", "add", "NAME", "--invite", "FILE").By("another administrator").WithPlaceholder()
 }
 
 // SoleAdminAdvice recommends a second administrator to a sole administrator who cannot have a key backup. It returns ""

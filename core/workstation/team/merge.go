@@ -13,7 +13,7 @@ import (
 )
 
 // MutualRemovalAdvice says what to do before a merge, if two administrators have removed each other.
-const MutualRemovalAdvice = "if this computer follows a thief, first run fleet team rm NAME --distrust --since TIME"
+const MutualRemovalAdvice = "if this workstation accepted an attacker's member list, first run fleet team rm NAME --distrust --since TIME"
 
 // Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and goes on unless agree() fails.
 // "mutual" means that the result overrules one of two administrators who have removed each other.
@@ -38,11 +38,11 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 	}
 	sides, roster := editor.Accepted.Merged(time.Now().UTC().Truncate(time.Millisecond))
 	if i := slices.IndexFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
-		return false, fault.New(fault.Refused, "not_an_admin", "your key is not an administrator's in the list %s", sides[i].Digest).
+		return false, fault.New(fault.Refused, "not_an_admin", "your key does not belong to an administrator in the member list %s", sides[i].Digest).
 			WithSteps(
-				remedy.Fix("ask an administrator of both sides"),
-				remedy.Remove("if there is none, remove the other side's files from members/, and run", "team", "sync", "--take-over").
-					Destroying("the other side's changes on the machines"),
+				remedy.Fix("ask someone who is an administrator on both branches"),
+				remedy.Remove("if there is none, remove the other branch's files from members/, and run", "team", "sync", "--take-over").
+					Destroying("the other branch's changes on the machines"),
 			)
 	}
 	for _, side := range sides {

@@ -160,9 +160,9 @@ func errNamesake(name, role string) error {
 	steps := []remedy.Step{remedy.Remove("before you choose another name", "team", "rm", name).
 		Destroying("that member's access")}
 	if role != wire.RoleLimited { // a limited key would get that person's role
-		steps = append(steps, remedy.Fix("if it is the same person, run instead", "person", "key", "add", name, "FILE").WithPlaceholder())
+		steps = append(steps, remedy.Fix("if it is the same user, run this instead", "person", "key", "add", name, "FILE").WithPlaceholder())
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "the plane has a person %s with other keys or tokens", name).WithSteps(steps...)
+	return fault.New(fault.Refused, wire.CodeConflict, "the plane already has a user %s with different keys or tokens", name).WithSteps(steps...)
 }
 
 func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
@@ -190,12 +190,12 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 	switch unknown := unknownKey(person, own); {
 	case len(others) > 0:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s and %s both log in to the plane as %s", name, others[0], person.Name).
-			WithSteps(remedy.Look("remove the keys of one of them with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
+			WithSteps(remedy.Look("remove one user's keys with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case unknown != "" && g.Limits:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s's key logs in to the plane as %s, who also has the key %s", name, person.Name, unknown).
 			WithSteps(remedy.Look("remove one of the two with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case unknown != "" && wire.Outranks(g.Request.Role, person.Role):
-		return fault.New(fault.Refused, wire.CodeConflict, "%s at the plane also has the key %s, which the team does not know", person.Name, unknown).
+		return fault.New(fault.Refused, wire.CodeConflict, "on the plane, %s also has the key %s, which is not in the team", person.Name, unknown).
 			WithSteps(remedy.Fix("if that key is "+name+"'s too, run", "person", "role", person.Name, g.Request.Role))
 	}
 	return nil
@@ -224,5 +224,5 @@ func (g *Grant) planDrops(v *teamdir.View, person wire.Person) error {
 }
 
 func errLocked(person string) error {
-	return fault.New(fault.Refused, wire.CodeConflict, "the plane has locked %s", person).WithSteps(remedy.Fix("", "person", "unlock", person))
+	return fault.New(fault.Refused, wire.CodeConflict, "%s is locked on the plane", person).WithSteps(remedy.Fix("", "person", "unlock", person))
 }

@@ -21,7 +21,7 @@ func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Clien
 	if err != nil {
 		return err
 	}
-	noteAll(out, "the plane has ended these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.Keys, did.Tokens))
+	noteAll(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.Keys, did.Tokens))
 	if g.Unlock {
 		_, err = client.UnlockPerson(ctx, g.Person)
 	}
@@ -59,7 +59,7 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	case direct && (s.Plane.Team().Mode().IsUpgraded() || limited):
 		return secret.Text{}, g.apply(ctx, s, client)
 	case limited:
-		return secret.Text{}, tooold.Plane("for the login of a limited key")
+		return secret.Text{}, tooold.Plane("to let a limited key log in")
 	case g.Unlock:
 		return secret.Text{}, errLocked(g.Person)
 	}
@@ -77,14 +77,14 @@ func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, na
 	}
 	g, err := planGrant(s, name, persons.Persons, demote)
 	if g.Limits && !demote { // somebody may have given this limited key a wider login on purpose
-		s.Notef("fleet: warning: %s's key is limited, but its login at the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
+		s.Notef("fleet: warning: %s's key is limited, but its login on the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
 		return nil
 	}
 	if err != nil || g.Unlock {
 		return err
 	}
 	if direct, err := takesAccess(ctx, client); !direct {
-		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's list"))
+		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's member list"))
 	}
 	return g.apply(ctx, s, client)
 }

@@ -40,14 +40,14 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 	teams := []string{id}
 	if id == "" {
 		if teams, err = client.OwnTeams(ctx, sign); err != nil {
-			return nil, localstate.DepotFault(fmt.Errorf("cannot find the team of the key %s: %w", own, err))
+			return nil, localstate.DepotFault(fmt.Errorf("cannot find the team for the key %s: %w", own, err))
 		}
 	}
 	r := &Recovery{at: at}
 	var found []string
 	for _, team := range teams {
 		if !teamlist.IsTeamID(team) {
-			return nil, fault.Usagef("%q is not the ID of a team", team)
+			return nil, fault.Usagef("%q is not a valid team ID", team)
 		}
 		client.Pass = &depot.Pass{Team: team, Sign: sign, Keep: func(secret.Text) error { return nil }}
 		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelope())
@@ -65,14 +65,14 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 	case 1:
 		return r, nil
 	}
-	return nil, fault.Usagef("the depot has key backups of several teams; choose one with --id: %s", strings.Join(found, ", "))
+	return nil, fault.Usagef("the depot has key backups for several teams; choose one with --id: %s", strings.Join(found, ", "))
 }
 
 func errNoBackup(problem string) error {
 	return fault.New(fault.NotFound, CodeNoKeyBackup, "%s", problem).WithSteps(
-		remedy.Fix("if you have logged in with another key before, name its file with --key"),
+		remedy.Fix("if you previously logged in with another key, specify its file with --key"),
 		askForInvitation(),
-		remedy.Fix("otherwise, restore the team's directory and ~/.local/state/fleet from a backup of your earlier computer"))
+		remedy.Fix("otherwise, restore the team's directory and ~/.local/state/fleet from a backup of your previous workstation"))
 }
 
 // Fetch decrypts the backup, gets the team's directory, and verifies it with the backup's pin.
@@ -92,7 +92,7 @@ func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) 
 	m.Keys = func() ([]*depot.Key, error) { return r.teamKeys, nil }
 	switch err := m.Fetch(ctx); {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
-		return nil, errNoBackup("the key backup is older than the team's last removal")
+		return nil, errNoBackup("the key backup predates the team's most recent key removal")
 	case err != nil:
 		return nil, exchangeFault(err)
 	}
@@ -151,6 +151,6 @@ func JoinSteps(hasDepot bool) []remedy.Step {
 	return []remedy.Step{
 		remedy.Fix("with an administrator's invitation", "login", "--invite-file", "FILE").WithPlaceholder(),
 		recovery,
-		remedy.Look("for a team with git", "help", "team", "use"),
+		remedy.Look("for a team that uses git", "help", "team", "use"),
 	}
 }

@@ -42,9 +42,9 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	}
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })
 	if r.Fingerprint != "" && list.Member(r.Name) == nil {
-		return list, nil, fault.New(fault.Refused, wire.CodeConflict, "%s would have no key left", r.Name).
+		return list, nil, fault.New(fault.Refused, wire.CodeConflict, "%s would have no keys left", r.Name).
 			WithSteps(
-				remedy.Fix("first add the key that stays", "team", "add", r.Name, "--key", "FILE").WithPlaceholder(),
+				remedy.Fix("first add the key that you want to keep", "team", "add", r.Name, "--key", "FILE").WithPlaceholder(),
 				remedy.Remove("or remove the member", "team", "rm", r.Name).
 					Destroying("that member's access"),
 			)

@@ -34,21 +34,21 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 	case member == nil:
 		return r, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no key %s", old).WithSteps(remedy.Look("to list the keys", "team", "status"))
 	case old == next.Fingerprint:
-		return r, fault.Usagef("the new key is the old key %s", old)
+		return r, fault.Usagef("the new key is the same as the old key %s", old)
 	case key.Limited, key.AddedWith != "": // the new key would get more rights
-		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s is limited, or comes from fleet team add-key", old).
+		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s is limited, or was added with fleet team add-key", old).
 			WithSteps(removeKeyStep("add the new key in the same way, and then", member.Name, old))
 	case holder != nil && holder.Name != member.Name:
 		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", next.Fingerprint, holder.Name)
 	case v.List.IsFormer(next.Fingerprint):
-		return r, fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", next.Fingerprint)
+		return r, fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", next.Fingerprint)
 	}
 	for _, added := range member.Keys {
 		if added.AddedWith == old && added.Fingerprint != next.Fingerprint {
-			return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s was added with the old key, and would end with it", added.Fingerprint).
+			return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s was added using the old key, and would be revoked along with it", added.Fingerprint).
 				WithSteps(
 					remedy.Fix("to keep it", "team", "add", member.Name, "--key", "FILE").WithPlaceholder(),
-					removeKeyStep("to give it up", member.Name, added.Fingerprint),
+					removeKeyStep("to revoke it", member.Name, added.Fingerprint),
 				)
 		}
 	}
@@ -100,7 +100,7 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 	for _, key := range caller.Keys {
 		isYoung := key.VouchesAt != nil && time.Now().Before(key.VouchesAt.Time)
 		if isYoung && slices.Contains(signers, key.Fingerprint) {
-			return fault.New(fault.NotYet, wire.CodeConflict, "the key %s is new at the plane, and can remove no key before %s", key.Fingerprint, key.VouchesAt.Shown())
+			return fault.New(fault.NotYet, wire.CodeConflict, "the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Shown())
 		}
 	}
 	return nil

@@ -108,7 +108,7 @@ func (u *catchUp) end(ctx context.Context, person string, e ending) error {
 		if _, err := u.client.DeleteToken(ctx, token); err != nil {
 			return err
 		}
-		u.Notef("ended the token %s of %s", token, person)
+		u.Notef("revoked the token %s of %s", token, person)
 	}
 	for _, key := range e.keys {
 		if _, err := u.client.RemoveKey(ctx, person, key); err != nil {
@@ -134,9 +134,9 @@ func (u *catchUp) members(ctx context.Context) error {
 			promoted: saved >= 0 && wasPromoted(member, since),
 		})
 		if fault.CodeOf(err) == wire.CodeConflict { // only a person can settle it
-			u.Notef("fleet: warning: %s has the login of the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
+			u.Notef("fleet: warning: %s still has the login restored from the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
 		} else if err != nil {
-			return fmt.Errorf("cannot let %s log in: %w", member.Name, err)
+			return fmt.Errorf("cannot restore the login for %s: %w", member.Name, err)
 		}
 	}
 	return nil
@@ -177,7 +177,7 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	if err := grant.apply(ctx, u, u.client); err != nil {
 		return err
 	}
-	u.Notef("%s logs in as %s, with %s of the list", member.Name, grant.Request.Role, phrase.Count(len(grant.Request.Keys), "key", "keys"))
+	u.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.Count(len(grant.Request.Keys), "key", "keys"))
 	return u.addedKeys(ctx, member, grant.Person)
 }
 

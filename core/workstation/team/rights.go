@@ -41,12 +41,12 @@ type Gain string
 // The gains. The package's documentation has the rule for each.
 const (
 	GainAdmin       Gain = "add and remove members"
-	GainMember      Gain = "read and change all that the team shares"
+	GainMember      Gain = "read and change everything that the team shares"
 	GainAnything    Gain = "run anything"
 	GainWork        Gain = "run, fetch or publish something new"
 	GainAllMachines Gain = "work on all machines"
 	GainMachines    Gain = "work on more machines"
-	GainNoEnd       Gain = "keep access without an end date"
+	GainNoEnd       Gain = "keep access with no expiry date"
 	GainTime        Gain = "keep access longer"
 )
 

@@ -24,7 +24,7 @@ func Restore(ctx context.Context, s Session) error {
 	defer editor.Close()
 	restored, err := editor.Restore()
 	if restored > 0 && !s.Quiet {
-		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir, WithGit(s.Plane.Team(), "; commit that for your team"))
+		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir, WithGit(s.Plane.Team(), "; commit the change to share it with your team"))
 	}
 	return editor.finishWrite(ctx, err)
 }
@@ -47,7 +47,7 @@ func ShareKey(ctx context.Context, s Session, again bool) error {
 	if sealed == 0 {
 		return err
 	}
-	s.noteToCommit("sealed the team's key for its computers in %s; commit that for your team", s.Plane.Team().Dir)
+	s.noteToCommit("encrypted the team's key for its workstations in %s; commit the change to share it with your team", s.Plane.Team().Dir)
 	return editor.finishWrite(ctx, err)
 }
 
@@ -90,7 +90,7 @@ func Save(ctx context.Context, s Session) error {
 		return err
 	}
 	if written > 0 {
-		s.noteToCommit("changed %s in %s; commit that for your team", phrase.Count(written, "entry", "entries"), s.Plane.Team().Dir)
+		s.noteToCommit("changed %s in %s; commit the change to share it with your team", phrase.Count(written, "entry", "entries"), s.Plane.Team().Dir)
 	}
 	editor.Close()
 	if err := s.Plane.Changes().Drop(changes...); err != nil {
@@ -102,7 +102,7 @@ func Save(ctx context.Context, s Session) error {
 // writeDraft writes the entries that differ from the accepted ones, and returns their number.
 func writeDraft(editor *Editor, draft *draft) (written int, err error) {
 	if editor.Accepted.NeedsAdmin(draft.settings) && editor.RequireAdmin() != nil {
-		editor.session.Notef("fleet: only an administrator changes the team's plane or depot, so the team keeps its own")
+		editor.session.Notef("fleet: only an administrator can change the team's plane or depot, so the team's settings are unchanged")
 		kept := cmp.Or(editor.Accepted.View.Settings, &teamdir.Settings{})
 		logins := draft.settings.AuthorizedKeys
 		draft.settings = *kept

@@ -35,12 +35,12 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 		s.Names = append(s.Names, names...)
 	}
 	if len(selectors) > 0 && len(values) > 1 {
-		return s, fault.Usagef("%s takes either names or one selector", flag).WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
+		return s, fault.Usagef("%s takes either machine names or one selector", flag).WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
 	}
 	s.Selector = strings.Join(selectors, "")
 	isEmpty := s.Selector == "" && len(s.Names) == 0
 	if isEmpty || slices.Contains(s.Names, "") {
-		return s, fault.Usagef("%s needs names of machines, or a selector such as site=moor", flag)
+		return s, fault.Usagef("%s requires machine names or a selector such as site=moor", flag)
 	}
 	return s, nil
 }
@@ -101,5 +101,5 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 
 func errNoMachine(what string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "--on: no machine that has joined the team matches %q", what).
-		WithSteps(remedy.Fix("--on goes by the names and labels that a person has signed; fleet team status names those that differ from the plane's"))
+		WithSteps(remedy.Fix("--on matches only names and labels that a user has signed; fleet team status lists those that differ from the plane's"))
 }

@@ -68,7 +68,7 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 		return err
 	}
 	if err := Save(ctx, s); err != nil {
-		return fault.Of(err).WithSteps(remedy.Fix("the team exists, but its directory is not complete; to finish it, run", "team", "save"))
+		return fault.Of(err).WithSteps(remedy.Fix("the team was created, but its directory is incomplete; to finish it, run", "team", "save"))
 	}
 	return nil
 }
@@ -85,14 +85,14 @@ func queueFirstFiles(ctx context.Context, s Session) error {
 
 func checkNewTeam(s Session, dir string) error {
 	if wire.CheckName(s.Plane.Login().Person()) != nil {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithSteps(remedy.Fix("", "login", s.Plane.URL()))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a logged-in user can create a team").WithSteps(remedy.Fix("", "login", s.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
 		if IsOfOtherPlane(s.Dirs, s.Plane, dir) {
-			return fault.New(fault.Refused, "exists", "%s already has a team, for another plane", dir).
+			return fault.New(fault.Refused, "exists", "%s already contains a team for another plane", dir).
 				WithSteps(remedy.Fix("each plane needs its own directory", "team", "init", s.Plane.TeamDirBeside(dir), "--plane", s.Plane.URL()))
 		}
-		return fault.New(fault.Refused, "exists", "%s already has a team", dir).WithSteps(remedy.Fix("to join it, run", "team", "use", dir))
+		return fault.New(fault.Refused, "exists", "%s already contains a team", dir).WithSteps(remedy.Fix("to join it, run", "team", "use", dir))
 	}
 	return CheckOneTeam(s.Dirs, s.Plane, dir, "")
 }

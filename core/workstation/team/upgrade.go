@@ -27,17 +27,17 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	}
 	v := &editor.Accepted.View
 	if v.Settings == nil {
-		return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithSteps(remedy.Fix("", "team", "save", "--all"))
+		return fault.New(fault.Refused, "team_invalid", "the team's directory does not specify a plane").WithSteps(remedy.Fix("", "team", "save", "--all"))
 	}
 	if s.PrefersGit && v.Mode().InDepot() {
-		return fault.New(fault.Refused, wire.CodeConflict, "the depot already keeps the team's directory, and --git cannot undo that")
+		return fault.New(fault.Refused, wire.CodeConflict, "the team's directory is already stored in the depot, and --git cannot undo that")
 	}
 	carrier := carrierFor(ctx, s, (*depot.Location)(v.Settings.Depot))
 	movesToDepot := carrier == teamlist.CarrierDepot && !v.Mode().InDepot()
 	if movesToDepot || !v.Mode().IsUpgraded() {
 		showTakenOver(s, editor.Accepted)
 		if carrier == teamlist.CarrierDepot {
-			s.Notef("From then on, the depot keeps the directory, and the team needs no git.")
+			s.Notef("After the upgrade, the directory is stored in the depot, and the team no longer needs git.")
 		}
 		if err := agree(); err != nil {
 			return err
@@ -65,7 +65,7 @@ func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
 
 func showTakenOver(s Printer, a *teamdir.Accepted) {
 	v := &a.View
-	s.Notef("The upgrade takes over list %d, and you vouch for all of this:", v.List.Number)
+	s.Notef("The upgrade adopts member list %d, and you vouch for all of the following:", v.List.Number)
 	for _, key := range v.List.Keys() {
 		s.Notef("  %s", describeKey(key))
 	}

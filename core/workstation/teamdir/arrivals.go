@@ -94,7 +94,7 @@ func (r *Arrivals) isAfter(digest teamlist.Digest, t time.Time) bool {
 // inForceAt returns the files that were in force at a time, by name. It looks for those that it has not kept in the directory.
 func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
 	if t.Before(r.Since) {
-		return nil, fmt.Errorf("this computer's record of the team's files begins at %s", printable.Time(r.Since.Add(time.Second)))
+		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.Time(r.Since.Add(time.Second)))
 	}
 	current := map[teamlist.Digest]teamlist.File{}
 	for _, f := range a.Chain.Files {
@@ -113,7 +113,7 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 			f, _ = readFile(a.View.Dir, known.Name, maxChange) // the digest shows a failure
 		}
 		if f.Digest() != digest {
-			return nil, fmt.Errorf("%s was in force at that time, and is missing", known.Name)
+			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.Name)
 		}
 		files[known.Name] = f
 	}

@@ -144,7 +144,7 @@ func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
 }
 
 // ErrOtherSide means that a pin names a list that is neither before nor after the accepted one.
-var ErrOtherSide = errors.New("the pin is on another side of a fork")
+var ErrOtherSide = errors.New("the pin is on a different branch of the forked member list")
 
 // readChain reads a directory whose lists form a chain.
 func (r *reader) readChain(start *teamlist.Signed, lists named) error {
@@ -178,11 +178,11 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	v.Behind = checkout == nil || checkout.List(head.Digest) == nil
 	switch {
 	case checkout == nil:
-		r.refuse(ListsDir, errors.New("it is missing; if you have moved the directory, run fleet team use with its new path"))
+		r.refuse(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
 	case v.Behind:
-		r.refuse(ListsDir, fmt.Errorf("it lacks list %d, which this computer has accepted", head.Number))
+		r.refuse(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.Number))
 	case len(v.Chain.Sides) > 0:
-		r.refuse(ListsDir, errors.New("the lists have a fork; fleet team status shows it"))
+		r.refuse(ListsDir, errors.New("the member list has forked; see fleet team status"))
 	}
 	present := map[teamlist.Digest]bool{}
 	for _, f := range lists.files {
@@ -199,7 +199,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	v.Chain.Withheld = r.next.Chain.Given == nil
 	r.readChanges()
 	if lost := len(r.next.Lost); lost > 0 && !v.Behind {
-		r.refuse(slices.Min(slices.Collect(maps.Keys(r.next.Lost))), fmt.Errorf("this computer has accepted it, but it is missing (%d in all)", lost))
+		r.refuse(slices.Min(slices.Collect(maps.Keys(r.next.Lost))), fmt.Errorf("it is missing, although this workstation accepted it earlier (%d missing in total)", lost))
 	}
 	r.findUnsealed()
 	return nil

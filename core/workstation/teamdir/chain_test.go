@@ -74,15 +74,15 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 		push    func(*computer)
 		problem string
 	}{
-		"edits an entry":   {spoil(MachinesDir, edit), "changed after it was signed"},
+		"edits an entry":   {spoil(MachinesDir, edit), "modified after it was signed"},
 		"removes an entry": {spoil(MachinesDir, remove), "is missing"},
-		"edits the lists":  {spoil(ListsDir, edit), "changed after it was signed"},
+		"edits the lists":  {spoil(ListsDir, edit), "modified after it was signed"},
 		"signs an entry": {func(c *computer) {
 			c.clone("stranger").pushTo(c, func(s *computer) { s.edit(web, func(m *Machine) { m.Link.Host = "evil.example" }) })
-		}, "may not sign"},
+		}, "is not authorized to sign"},
 		"adds a key": {func(c *computer) {
 			c.clone("stranger").pushTo(c, func(s *computer) { must(s.t, s.writer().Add("mo", KindKey, s.line())) })
-		}, "may not add a key"},
+		}, "is not allowed to add keys"},
 		"adds another team with the same people": {func(c *computer) {
 			other, _, _ := newTeam(c.t)
 			for _, name := range []string{listFile(1), personFile("dana")} {
@@ -364,7 +364,7 @@ func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
 	f.changeList(f.dana, true, f.removeMo)
 	must(t, os.RemoveAll(f.dir))
 	copyFiles(t, f.dir, stale.dir)
-	f.wantProblem("an upgrade that this computer cannot verify")
+	f.wantProblem("an upgrade that this workstation cannot verify")
 	if holder, _ := f.accepted.View.Holder(f.mo.fingerprint()); holder != nil {
 		t.Error("the removed member is back")
 	}

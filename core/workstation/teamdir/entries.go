@@ -312,7 +312,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 				present[c.Digest] = true
 				signed = append(signed, c)
 			default:
-				r.refuse(name, fmt.Errorf("its signer %s may not sign it", c.Signer))
+				r.refuse(name, fmt.Errorf("its signer %s is not authorized to sign it", c.Signer))
 			}
 		}
 	}
@@ -346,7 +346,7 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 		case head.IsAdmin(c.by) || !c.Value.needsAdmin():
 			counted = append(counted, c)
 		case c.Value.List == head.Number: // an earlier one can be from the signer's time as an administrator
-			r.refuse(c.name, errors.New("only an administrator changes the plane or the depot, or invites a limited key"))
+			r.refuse(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
 		}
 	}
 	return counted
@@ -364,7 +364,7 @@ func (r *reader) parseChange(c *acceptedChange) bool {
 		}
 	}
 	if err == nil && c.Value.List > r.next.View.List.Number {
-		err = fmt.Errorf("it was signed under list %d, which is missing", c.Value.List)
+		err = fmt.Errorf("it was signed under member list %d, which is missing", c.Value.List)
 	}
 	if err != nil {
 		r.refuse(c.name, err)

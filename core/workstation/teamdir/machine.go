@@ -156,7 +156,7 @@ func (m *Machine) Check() error {
 	}
 	for _, address := range []string{m.Address, m.JoinAddress} {
 		if _, err := order.ParseAddress(address); err != nil && address != "" {
-			return errors.New("the address for orders is malformed")
+			return errors.New("the machine's encryption key is malformed")
 		}
 	}
 	for _, key := range []machinekey.Public{m.Key, m.JoinKey} {

@@ -151,9 +151,9 @@ func (m *Mirror) Rewind(ctx context.Context) error {
 
 // ErrNoDirectoryKey means that this computer cannot decrypt the changes. Fetch then stores no list either, because a
 // removal without its adoptions would invalidate entries.
-var ErrNoDirectoryKey = errors.New("this computer lacks the key that opens the team's directory in the depot")
+var ErrNoDirectoryKey = errors.New("this workstation does not have the key that decrypts the team's directory in the depot")
 
-var errDirectoryTooLarge = errors.New("the depot has sent more than a team's directory can have")
+var errDirectoryTooLarge = errors.New("the depot sent more data than a team's directory can contain")
 
 // Fetch writes the depot's files that the directory lacks.
 func (m *Mirror) Fetch(ctx context.Context) error {

@@ -16,10 +16,10 @@ import (
 
 // Errors of Mirror.Store.
 var (
-	ErrOtherList   = errors.New("the depot has a list of members that this computer has not accepted")
-	ErrForeignList = errors.New("the directory has a list of members that neither this computer nor the depot has brought")
+	ErrOtherList   = errors.New("the depot has a member list that this workstation has not accepted")
+	ErrForeignList = errors.New("the directory contains a member list that came from neither this workstation nor the depot")
 	// ErrFarBehind means that the depot must get Mirror.OwnLists first, because they do not fit into one deposit.
-	ErrFarBehind = errors.New("the depot lacks many of the team's lists")
+	ErrFarBehind = errors.New("the depot is missing many of the team's member lists")
 )
 
 // packBytes is the size of the files at which a pack takes no further one.

@@ -66,11 +66,11 @@ func (m Mode) require(least Mode, feature string) error {
 	case m >= least:
 		return nil
 	case m == NoTeam:
-		return fault.New(fault.NotFound, "no_team", "%s needs a team, which can consist of you alone", feature).
+		return fault.New(fault.NotFound, "no_team", "%s requires a team; you can be its only member", feature).
 			WithSteps(
 				remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
 				remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
 			)
 	}
-	return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", feature).WithSteps(remedy.Fix("", "team", "upgrade").AsAdmin())
+	return fault.New(fault.Refused, "team_not_upgraded", "%s requires an upgraded team", feature).WithSteps(remedy.Fix("", "team", "upgrade").AsAdmin())
 }

@@ -37,7 +37,7 @@ func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.Signed) 
 		if followed < 0 || ignored < 0 {
 			continue
 		}
-		text := fmt.Sprintf("this computer follows a list by %s, whom the side of %s has removed or demoted",
+		text := fmt.Sprintf("this workstation follows a member list signed by %s, who was removed or demoted on the branch of %s",
 			v.SignerName(ours[followed].Signer), v.SignerName(theirs[ignored].Signer))
 		v.Problems = slices.Insert(v.Problems, 0, mutualRemoval+printable.Line(text))
 	}

@@ -88,7 +88,7 @@ func (r *reader) counts(fingerprint string) bool {
 
 func checkSettings(s *Settings) error {
 	if url, err := wire.PlaneURL(s.Plane); err != nil || url != s.Plane {
-		return fmt.Errorf("%q is not the URL of a plane", s.Plane)
+		return fmt.Errorf("%q is not a valid plane URL", s.Plane)
 	}
 	return checkDepot(s.Depot)
 }
@@ -136,10 +136,10 @@ type Origin struct {
 }
 
 // ErrNoTeam means that a directory has no list of members.
-var ErrNoTeam = errors.New("it is not the directory of a team")
+var ErrNoTeam = errors.New("it is not a team directory")
 
 // ErrNotConfirmed means that the pin or the fingerprint that a person named confirms none of the lists.
-var ErrNotConfirmed = errors.New("it confirms no list of members")
+var ErrNotConfirmed = errors.New("it does not match any member list")
 
 // Identify returns what a directory says about itself. If it has several teams, a pin or a fingerprint selects one.
 func Identify(dir, pin string) (Origin, error) {

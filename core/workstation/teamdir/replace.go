@@ -28,7 +28,7 @@ type Replaced struct {
 var ErrOwnKey = errors.New("you cannot remove or limit the key that you sign with")
 
 // ErrInvalidList marks the error of a roster that cannot be signed.
-var ErrInvalidList = errors.New("cannot change the list")
+var ErrInvalidList = errors.New("cannot change the member list")
 
 // ReplaceList writes the next list. The entries of a key that no longer counts would stop counting, so the writer adopts
 // them. Unless "trust" is true, it drops the links and pins that such a key has chosen. The addresses stay, because the

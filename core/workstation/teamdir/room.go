@@ -93,7 +93,7 @@ func (r *room) take(f teamlist.File, signer string) error {
 	case len(f) <= share:
 		r.shares[signer] -= len(f)
 	default:
-		return errors.New("the files beside it are too large together")
+		return errors.New("it and the related files together exceed the size limit")
 	}
 	r.has[text] = true
 	return nil

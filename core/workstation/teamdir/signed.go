@@ -80,7 +80,7 @@ func open[T document](b block, accepts func(fingerprint string) bool) (signed Si
 		return signed, err
 	}
 	if !accepts(signed.Signer) {
-		return signed, fmt.Errorf("its signer %s may not sign it", signed.Signer)
+		return signed, fmt.Errorf("its signer %s is not authorized to sign it", signed.Signer)
 	}
 	signed.Digest = b.digest()
 	return signed, decode(b.text, &signed.Value)
@@ -96,7 +96,7 @@ var plainLine = sync.OnceValue(func() *regexp.Regexp {
 func decode[T document](text []byte, into *T) error {
 	for line := range bytes.Lines(text) {
 		if !plainLine().Match(line) {
-			return fmt.Errorf("fleet has not written its line %.40q", line)
+			return fmt.Errorf("it contains a line that fleet did not write: %.40q", line)
 		}
 	}
 	_, err := toml.Decode(string(text), into)
@@ -106,7 +106,7 @@ func decode[T document](text []byte, into *T) error {
 func checkHeader(h Header, kind, id string) error {
 	switch {
 	case h.Kind != kind:
-		return fmt.Errorf("it is of the kind %q", h.Kind)
+		return fmt.Errorf("it has the unexpected kind %q", h.Kind)
 	case h.Team != id:
 		return errors.New("it belongs to another team")
 	case h.Number < 1 || h.Number > maxNumber:

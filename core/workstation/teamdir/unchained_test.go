@@ -136,13 +136,13 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		push    func(f *fixture)
 		problem string
 	}{
-		"edits an entry": {func(f *fixture) { f.replace(machineFile(web), "web.example", "evil.example") }, "changed after it was signed"},
-		"edits the list": {func(f *fixture) { f.replace(listFile(2), `"mo"`, `"ma"`) }, "changed after it was signed"},
-		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).machine(machine(web, "evil.example"))) }, "may not sign"},
-		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).settings(Settings{Plane: "https://evil.example"})) }, "may not sign"},
-		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).Add("mo", KindKey, f.stranger.line())) }, "may not add a key"},
+		"edits an entry": {func(f *fixture) { f.replace(machineFile(web), "web.example", "evil.example") }, "modified after it was signed"},
+		"edits the list": {func(f *fixture) { f.replace(listFile(2), `"mo"`, `"ma"`) }, "modified after it was signed"},
+		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).machine(machine(web, "evil.example"))) }, "is not authorized to sign"},
+		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).settings(Settings{Plane: "https://evil.example"})) }, "is not authorized to sign"},
+		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).Add("mo", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
 		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(machineFile(db)), 0o644) }, "it is the entry of"},
-		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "of the kind"},
+		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "has the unexpected kind"},
 		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "it is missing"},
 		"leaves a conflict": {func(f *fixture) {
 			f.replace(machineFile(web), "kind =", "<<<<<<< HEAD\nkind =")
@@ -158,8 +158,8 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		}, "belongs to another team"},
 		"signs a list as a member": {func(f *fixture) {
 			f.changeList(f.mo, true, func(l *List) { l.Members[1].Admin = true })
-		}, "may not sign"},
-		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).Add("dana", KindKey, f.stranger.line())) }, "may not add a key"},
+		}, "is not authorized to sign"},
+		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).Add("dana", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -181,7 +181,7 @@ func TestRevertBringsNothingBack(t *testing.T) { // R46
 	f.read()
 	f.changeList(f.dana, true, f.removeMo)
 	revert()
-	f.wantProblem("ends with list 2, but this computer has accepted list 3")
+	f.wantProblem("ends with member list 2, but this workstation has already accepted list 3")
 	v := f.accepted.View
 	if holder, _ := v.Holder(f.mo.fingerprint()); holder != nil || !v.Behind || !f.accepted.Machines[db].Value.Deleted {
 		t.Errorf("the revert has brought something back: %+v", f.accepted)
@@ -202,7 +202,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 			t.Errorf("adopt %v: the entry is %+v", adopt, got)
 		}
 		must(t, f.as(f.mo).machine(machine(web, "evil.example")))
-		f.wantProblem("may not sign")
+		f.wantProblem("is not authorized to sign")
 	}
 }
 
@@ -211,7 +211,7 @@ func TestWithheldListShowsInLaterEntries(t *testing.T) {
 	f.changeList(f.dana, true, f.removeMo)
 	must(t, os.Remove(f.path(listFile(3))))
 	f.accepted = Unconfirmed(f.dana.fingerprint())
-	f.wantProblem("signed under list 3, which is missing")
+	f.wantProblem("signed under member list 3, which is missing")
 }
 
 func TestNewComputerNeedsAdministratorsFingerprint(t *testing.T) { // R46
@@ -235,7 +235,7 @@ func TestFormerAdministratorCannotForkList(t *testing.T) { // R46
 	f.changeList(f.dana, true, func(l *List) { l.Members = l.Members[:1] })
 	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.stranger.member()) })
 	f.accepted = honest
-	f.wantProblem("has accepted another list with this number")
+	f.wantProblem("has already accepted a different member list with this number")
 	if f.accepted.View.ListDigest != honest.View.ListDigest {
 		t.Error("the computer has accepted the fork")
 	}

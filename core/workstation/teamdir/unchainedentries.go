@@ -19,7 +19,7 @@ func (r *reader) readUnchained(hasChain bool) error {
 		return ErrNotConfirmed
 	}
 	if hasChain {
-		r.refuse(ListsDir, errors.New("it has an upgrade that this computer cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
+		r.refuse(ListsDir, errors.New("it contains an upgrade that this workstation cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
 	}
 	maps.Copy(r.next.Latest, r.previous.Latest)
 	if err := r.followLists(); err != nil {
@@ -64,10 +64,10 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 	switch {
 	case err != nil:
 	case header.List > r.next.View.List.Number:
-		r.refuse(name, fmt.Errorf("it was signed under list %d, which is missing", header.List))
+		r.refuse(name, fmt.Errorf("it was signed under member list %d, which is missing", header.List))
 		return kept // the file is newer than the kept entry
 	case header.Before(r.next.Latest[name]):
-		err = errors.New("it is older than the entry that this computer has accepted")
+		err = errors.New("it is older than the entry that this workstation has already accepted")
 	default:
 		r.next.Latest[name] = header
 		return &found

@@ -54,7 +54,7 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 	case previous == nil && adminWith(&list.List, list.signer) == "":
 		return nil, errors.New("its signer is not one of its administrators")
 	case previous != nil && (list.Previous != previous.digest || list.Team != previous.Team):
-		return nil, errors.New("it does not follow the list before it")
+		return nil, errors.New("it does not follow the previous member list")
 	}
 	return list, checkList(&list.List)
 }
@@ -64,7 +64,7 @@ func checkList(list *List) error {
 		return err
 	}
 	if !teamlist.IsTeamID(list.Team) {
-		return errors.New("the ID of its team is malformed")
+		return errors.New("its team ID is malformed")
 	}
 	return list.Check()
 }
@@ -105,11 +105,11 @@ func (r *reader) followLists() error {
 	case accepted == 0:
 		return ErrNotConfirmed
 	case reached == 0 && errors.Is(broken, fs.ErrNotExist):
-		r.refuse(ListsDir, errors.New("it is missing; if you have moved the directory, run fleet team use with its new path"))
+		r.refuse(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
 	case reached < accepted:
-		r.refuse(ListsDir, fmt.Errorf("it ends with list %d, but this computer has accepted list %d", reached, accepted))
+		r.refuse(ListsDir, fmt.Errorf("it ends with member list %d, but this workstation has already accepted list %d", reached, accepted))
 	default:
-		r.refuse(listFile(accepted), errors.New("this computer has accepted another list with this number"))
+		r.refuse(listFile(accepted), errors.New("this workstation has already accepted a different member list with this number"))
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 		}
 		signer, err := b.signer()
 		if err == nil && !r.hasCounted(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
-			r.refuse(personFile(name), fmt.Errorf("the signer %s may not add a key", signer))
+			r.refuse(personFile(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
 			continue
 		}
 		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions judges the signer further
@@ -71,7 +71,7 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 
 func checkAddition(a *Addition, id, person string) error {
 	if a.Person != person {
-		return fmt.Errorf("it has a key of %q", a.Person)
+		return fmt.Errorf("it contains a key of %q", a.Person)
 	}
 	if a.Kind == KindKey {
 		_, err := ParseKey(a.Key)
@@ -79,7 +79,7 @@ func checkAddition(a *Addition, id, person string) error {
 	}
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	if _, err := age.ParseX25519Recipient(a.Key); err != nil {
-		return errors.New("the key of a computer is not an age key")
+		return errors.New("a workstation's key is not a valid age key")
 	}
 	return checkHeader(a.Header, KindComputer, id)
 }
@@ -92,7 +92,7 @@ func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 		holder, signer := v.Holder(a.Signer)
 		if holder != person || signer.Limited {
 			if !v.List.IsFormer(a.Signer) && holder != person {
-				r.refuse(personFile(person.Name), fmt.Errorf("the signer %s may not add a key", a.Signer))
+				r.refuse(personFile(person.Name), fmt.Errorf("the signer %s is not allowed to add keys", a.Signer))
 			}
 			continue
 		}

@@ -34,7 +34,7 @@ func (o *Options) ReadsInput() bool { return o.file == "-" }
 
 // Force returns the --force flag, which stores a proxy setting without testing it.
 func Force(into *bool) command.Flag {
-	return command.Bool(into, "force", "store the setting even if the plane does not answer")
+	return command.Bool(into, "force", "store the setting even if the plane does not respond")
 }
 
 // Read parses the proxy flags. If "required" is true, it is an error to omit them.

@@ -51,8 +51,8 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 		return matching[0], nil
 	}
 	slices.Sort(matching)
-	return "", fault.New(fault.Refused, CodeEntryAmbiguous, "no order, because the machine matches the entries %s", strings.Join(matching, " and ")).
-		WithSteps(remedy.Fix("remove one of these labels, or add an entry with the machine's name"))
+	return "", fault.New(fault.Refused, CodeEntryAmbiguous, "no order was created because the machine matches several per-machine files: %s", strings.Join(matching, " and ")).
+		WithSteps(remedy.Fix("remove one of these labels, or add a file named after the machine"))
 }
 
 // NearMiss completes the error for a machine without an entry, if a name differs only in letter case, in '_' for '-', or

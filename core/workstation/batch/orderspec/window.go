@@ -50,8 +50,8 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 		end = now.Add(w.Life)
 	}
 	if !w.NotBefore.Before(end) {
-		return fault.Usagef("the order would expire at %s, before it may start at %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
-			WithSteps(remedy.Fix(fmt.Sprintf("--expires counts from now, like --not-before, and is at most %dd", maxOrderDays)))
+		return fault.Usagef("the order would expire at %s, before its start time of %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
+			WithSteps(remedy.Fix(fmt.Sprintf("--expires is measured from now, like --not-before, and can be at most %dd", maxOrderDays)))
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (o *Window) checkPassed(start, now time.Time) error {
 	if now.Sub(start) <= justPassed || err == nil && !relative {
 		return nil
 	}
-	return fault.Usagef("--not-before: %s has passed; it is %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).
+	return fault.Usagef("--not-before: %s is in the past; it is now %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).
 		WithSteps(remedy.Fix("to start now, omit --not-before"))
 }
 
@@ -89,8 +89,8 @@ const maxOrderDays = int(wire.MaxOrderLife / (24 * time.Hour))
 func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	if !o.ExpiresSet {
 		if !w.Until.IsZero() && !w.Until.After(now) {
-			return fault.Usagef("the window of the batch closed at %s", w.Until.Local().Format(time.DateTime)).
-				WithSteps(remedy.Fix("to open a new one, repeat the command with --expires 1d and, if you like, --not-before"))
+			return fault.Usagef("the batch's window closed at %s", w.Until.Local().Format(time.DateTime)).
+				WithSteps(remedy.Fix("to open a new window, repeat the command with --expires 1d and optionally --not-before"))
 		}
 		if w.Life == 0 || o.NotBeforeSet {
 			w.Life = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLife)
@@ -103,7 +103,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	}
 	w.Life = end.Sub(now)
 	if w.Life <= 0 || w.Life > wire.MaxOrderLife {
-		return fault.Usagef("--expires must be more than 0 and at most %dd from now", maxOrderDays)
+		return fault.Usagef("--expires must be in the future, and at most %dd from now", maxOrderDays)
 	}
 	w.Until = end
 	if relative && !o.NotBeforeSet {

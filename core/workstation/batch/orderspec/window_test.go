@@ -27,12 +27,12 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 
 func TestImpossibleWindowIsRefused(t *testing.T) {
 	for want, o := range map[string]*Window{
-		"before it may start": window("2h", "1h"),
-		"is at most":          window("31d", ""),
-		"more than 0":         window("", "2027-01-30"),
-		"has passed":          window("2027-01-31T02:00", "12h"),
-		"omit --not-before":   window("2026-02-01", ""),
-		"neither a duration":  window("tonight", ""),
+		"before its start time": window("2h", "1h"),
+		"can be at most":        window("31d", ""),
+		"must be in the future": window("", "2027-01-30"),
+		"is in the past":        window("2027-01-31T02:00", "12h"),
+		"omit --not-before":     window("2026-02-01", ""),
+		"neither a duration":    window("tonight", ""),
 	} {
 		f := fault.Of(o.Apply(new(Work), noon))
 		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {

@@ -122,7 +122,7 @@ func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, 
 		return err
 	}
 	if by.Confined() && len(w.Fetch) > 0 {
-		return errors.New("a machine limits --fetch only in an order that the limited key has signed itself")
+		return errors.New("machines enforce --fetch limits only for orders that the limited key signed itself")
 	}
 	order.Confine(by, sample) // the sample shares Argv and Phases with the work
 	w.GuardFiles = sample.GuardFiles

@@ -40,7 +40,7 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 			line += "; it stays on " + phrase.Names(NamesOf(having)) + " until the next version"
 		}
 		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Entry == g.Number }); len(having) > 0 {
-			line += "; its files of --each stay on " + phrase.Names(NamesOf(having))
+			line += "; its per-machine files stay on " + phrase.Names(NamesOf(having))
 		}
 		lines = append(lines, line+".")
 	}
@@ -48,9 +48,9 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 		return nil
 	}
 	if !r.Exists() {
-		return append(lines, fmt.Sprintf("  No version of %s is left for other machines. Publish it again, with --each if it had such files.", r.Name))
+		return append(lines, fmt.Sprintf("  No version of %s remains for other machines. Publish it again, with --each if it had per-machine files.", r.Name))
 	}
-	return append(lines, "  Other and new machines get the good versions that the depot has: fleet release ls "+r.Name)
+	return append(lines, "  Other and new machines get the good versions that remain in the depot: fleet release ls "+r.Name)
 }
 
 // LostSpans returns the numbers whose loss members have accepted.

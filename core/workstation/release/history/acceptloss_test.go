@@ -47,7 +47,7 @@ func TestGapOfAnotherRingDoesNotChangeFate(t *testing.T) {
 func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
 	r := historytest.WithRings("v1 good role=kiosk")
 	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 10)}
-	r.Gaps = r.FindGaps([]history.Sighting{{By: "this computer", Mark: wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
+	r.Gaps = r.FindGaps([]history.Sighting{{By: "this workstation", Mark: wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
 	if r.IsComplete() {
 		t.Error("a colleague who knows the revision sees no gap")
 	}

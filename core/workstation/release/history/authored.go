@@ -34,9 +34,9 @@ func (r *Release) PartOf(v *Revision, keys []string) string {
 	case v.IsBy(keys) && !v.NewEntries:
 		return "published or kept it"
 	case v.IsBy(keys), slices.ContainsFunc(r.Objects, addsEntries):
-		return "signed its files of --each"
+		return "signed its per-machine files"
 	case IsGood(v) && v.Verdict != nil && slices.Contains(keys, v.Verdict.Signer):
-		return "signed that it is good"
+		return "marked it as good"
 	}
 	return ""
 }
@@ -85,7 +85,7 @@ func (r *Release) WorkOf(keys []string) (list []Authored) {
 			if revision.Mark() == v.Mark() {
 				work.Did = cmp.Or(work.Did, r.PartOf(revision, keys))
 			} else if r.OverridesEntries(revision, v) && r.ReliesOn(revision, keys) {
-				work.Did = cmp.Or(work.Did, "signed its files of --each")
+				work.Did = cmp.Or(work.Did, "signed its per-machine files")
 			}
 		}
 		if (isNeeded && work.Did != "") || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {

@@ -17,17 +17,17 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	case r.Latest() == nil, !r.IsComplete():
 		return ""
 	case !r.Exists():
-		return fmt.Sprintf("%s has removed %s in the meantime", r.Rights.PersonOf(r.Latest().Signer), r.Name)
+		return fmt.Sprintf("%s removed %s in the meantime", r.Rights.PersonOf(r.Latest().Signer), r.Name)
 	case slices.Contains(good, v):
-		return fmt.Sprintf("%s is good; the machines that it selects get it, also if they return or come later", mark)
+		return fmt.Sprintf("%s is good; every machine that it selects will get it, including machines that come online or join later", mark)
 	case v == nil, v != r.Latest() && (v.State == Good || bytes.Equal(v.Scope, r.Latest().Scope)):
-		return fmt.Sprintf("%s of %s is later than %s, and takes its place", r.Mark(), r.Rights.PersonOf(r.Latest().Signer), mark.Version)
+		return fmt.Sprintf("%s of %s is newer than %s and supersedes it", r.Mark(), r.Rights.PersonOf(r.Latest().Signer), mark.Version)
 	case v.State == Good:
-		return fmt.Sprintf("%s is good, and its machines have later versions", mark)
+		return fmt.Sprintf("%s is good, but its machines have newer versions", mark)
 	case v.State == Unproven:
-		return fmt.Sprintf("%s is published, and not proved yet; fleet release ls shows its state", mark)
+		return fmt.Sprintf("%s is published but not proved yet; fleet release ls shows its state", mark)
 	case v.State == Undecided:
-		return UndecidedError(v).Msg + "; fleet release ls shows the choices"
+		return UndecidedError(v).Msg + "; fleet release ls shows the options"
 	case len(good) == 0:
 		return fmt.Sprintf("%s %s, and %s has no good version", mark, StateWords(v.State), r.Name)
 	}
@@ -41,11 +41,11 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	}
 	switch {
 	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
-		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a full member sees the next step with: fleet", what, StateWords(v.State))
+		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet", what, StateWords(v.State))
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
-		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)
+		return fmt.Sprintf("%s %s, but some machines have it; to roll them back to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)
 	}
-	return fmt.Sprintf("%s %s; machines that return or come later get %s", what, StateWords(v.State), fallback)
+	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, StateWords(v.State), fallback)
 }
 
 // fallbacksOf returns the versions that machines get instead of a failed or cancelled version. A job cannot read selections,
@@ -86,7 +86,7 @@ func UndecidedError(v *Revision) *fault.Error {
 	if v.Base != nil && v.Base.State == Undecided {
 		v = v.Base
 	}
-	cause := "the proof of its state is lost"
+	cause := "the evidence for its state was lost"
 	var steps []remedy.Step
 	if v.CanBeKept() {
 		steps = append(steps, remedy.Fix("if it is good", "release", "keep", v.Release))
@@ -96,18 +96,18 @@ func UndecidedError(v *Revision) *fault.Error {
 		steps = append(steps,
 			remedy.Fix("to try it again", "order", "retry", name, "--cancelled"),
 			remedy.Remove("if it is not good", "order", "cancel", name).
-				Destroying("the waiting orders of that version"),
+				Destroying("that version's waiting orders"),
 		)
 		if live.State == wire.BatchCancelled {
 			cause = "its batch was cancelled without a member's signature"
 		} else if live.State == wire.BatchFailed || live.Counts.Failed > 0 {
-			cause = "its batch has failed, and no signed result shows that the version is the cause (the plane or the depot can cause the exit codes 69 and 125)"
+			cause = "its batch failed, but no signed result shows that the version was the cause (exit codes 69 and 125 can be caused by the plane or the depot)"
 		}
 	}
 	publish := "publish a new version"
 	if len(steps) > 0 {
 		publish = "or " + publish
 	}
-	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision, because %s; until then, its machines catch up with no version", v.Mark(), cause).
+	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision because %s; until then, its machines will not catch up with any version", v.Mark(), cause).
 		WithSteps(append(steps, remedy.Fix(publish))...)
 }

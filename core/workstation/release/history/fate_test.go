@@ -14,20 +14,20 @@ func TestFateOfVersion(t *testing.T) { // R53
 		return strings.Join(words[:6], " ")
 	}
 	ask(t, "v1 good role=kiosk;v2 failed role=kiosk;v3 unproven ring=beta", question, map[string]row{
-		"a failure":                   want("till=v2 has failed; machines that return"),
-		"without its batch":           want("till=v2 has failed; machines that return", forgotten(2)),
+		"a failure":                   want("till=v2 has failed; machines that come online"),
+		"without its batch":           want("till=v2 has failed; machines that come online", forgotten(2)),
 		"after a success":             want("till=v2 has failed, but some machines", edit(2, func(v *history.Revision) { v.Batch.Counts.Succeeded = 1 })),
-		"a later version of its ring": want("till=v3 of member is later than", selects(3, "role=kiosk")),
-		"a later one for all":         want("till=v3 of member is later than", state(2, history.Good), state(3, history.Good), selects(3, "")),
+		"a later version of its ring": want("till=v3 of member is newer than", selects(3, "role=kiosk")),
+		"a later one for all":         want("till=v3 of member is newer than", state(2, history.Good), state(3, history.Good), selects(3, "")),
 		"no fallback":                 want("till=v2 has failed, and an earlier", state(1, history.Undecided), state(3, history.Good)),
-		"another ring is undecided":   want("till=v2 has failed; machines that return", state(3, history.Undecided), selects(3, "role!=kiosk")),
+		"another ring is undecided":   want("till=v2 has failed; machines that come online", state(3, history.Undecided), selects(3, "role!=kiosk")),
 		"which a job cannot tell":     want("till=v2 has failed, and an earlier", state(3, history.Undecided), selects(3, "role!=kiosk"), damaged(2)),
 	})
 }
 
 func TestUndecidedPromotionNamesFailedBatch(t *testing.T) { // R53
 	question := func(r *history.Release) bool {
-		return strings.Contains(history.UndecidedError(r.Latest()).Msg, "its batch has failed")
+		return strings.Contains(history.UndecidedError(r.Latest()).Msg, "its batch failed")
 	}
 	ask(t, "v1 good ring=beta;v1 undecided role=kiosk promotion", question, map[string]row{
 		"no failure":          want("false"),

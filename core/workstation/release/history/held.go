@@ -14,10 +14,10 @@ const CodeHeld = "release_held"
 
 // HeldError explains why a version is held.
 func HeldError(v *Revision, format string, args ...any) *fault.Error {
-	return fault.New(fault.Refused, CodeHeld, "%s is held, because %s", v.Mark(), fmt.Sprintf(format, args...)).
+	return fault.New(fault.Refused, CodeHeld, "%s is on hold because %s", v.Mark(), fmt.Sprintf(format, args...)).
 		WithSteps(
 			remedy.Fix("if you trust that version", "release", "keep", v.Release).AsAdmin(),
-			remedy.Fix("or take it back", "release", "back", v.Release),
+			remedy.Fix("or roll it back", "release", "back", v.Release),
 		)
 }
 
@@ -57,13 +57,13 @@ func (w Body) isConsistentWith(v *Revision) bool {
 func (r *Release) confineToAuthor(v *Revision) error {
 	key, listed := teamlist.FindKey(r.Rights.Keys, v.AuthorKey())
 	if !listed {
-		return HeldError(v, "the key of %s that published it was removed", r.Rights.PersonOf(v.AuthorKey()))
+		return HeldError(v, "it was published with a key of %s that has been removed", r.Rights.PersonOf(v.AuthorKey()))
 	}
 	if err := r.CheckStillFull(v); err != nil {
 		return err
 	}
 	if err := v.Content.Work.Confine(r.Rights.withEarlierScripts(key.Signer), v.Content.Env, v.Content.Input, r.Rights.Now); err != nil {
-		return HeldError(v, "it is outside the limits of %s: %s", key.Comment, err)
+		return HeldError(v, "it exceeds the limits of %s: %s", key.Comment, err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func (r *Release) CheckStillFull(v *Revision) error {
 	changesRings := v.Only || v.Promotes != 0
 	needsMember := signsForAnother || changesRings || v.NewEntries
 	if needsMember && r.TrustOf(v.Signer) != Full {
-		return HeldError(v, "the key of %s that changed it was removed or narrowed", r.Rights.PersonOf(v.Signer))
+		return HeldError(v, "it was changed with a key of %s that has been removed or restricted", r.Rights.PersonOf(v.Signer))
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (r *Release) CheckEntries(v *Revision) error {
 	}
 	for _, o := range r.ObjectsOf(KindEntries, v.Entries) {
 		if signer := r.Rights.SignerOf(o); !r.Rights.MayAddEntries(signer, r.Name) {
-			return HeldError(v, "its entries come from a key of %s that was removed or narrowed", r.Rights.PersonOf(signer))
+			return HeldError(v, "its per-machine files were signed with a key of %s that has been removed or restricted", r.Rights.PersonOf(signer))
 		}
 	}
 	return nil
@@ -108,7 +108,7 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 		return err
 	}
 	if by := v.VouchedBy; by != "" && r.TrustOf(by) != Full {
-		return HeldError(v, "only a former key of %s says that it is good", r.Rights.PersonOf(by))
+		return HeldError(v, "it was marked good only by a former key of %s", r.Rights.PersonOf(by))
 	}
 	if v.Base != nil {
 		return r.CheckNotHeld(v.Base)
@@ -118,7 +118,7 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	}
 	for _, revision := range r.Revisions {
 		if r.OverridesEntries(revision, v) && cmp.Or(revision.Held, r.CheckEntries(revision)) != nil {
-			return HeldError(v, "some entries come from a key of %s that was removed or narrowed", r.Rights.PersonOf(revision.Signer))
+			return HeldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted", r.Rights.PersonOf(revision.Signer))
 		}
 	}
 	return r.CheckEntries(v)

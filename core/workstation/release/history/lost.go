@@ -37,7 +37,7 @@ type Sighting struct {
 // Sightings returns the valid versions that this computer, the machines and the plane know, in this sequence.
 func Sightings(remembered map[string]int64, machines []*Machine, report wire.ReleaseReport, now time.Time) (all []Sighting) {
 	for name, number := range remembered {
-		all = append(all, Sighting{"this computer", wire.ReleaseMark{Name: name, Number: number}})
+		all = append(all, Sighting{"this workstation", wire.ReleaseMark{Name: name, Number: number}})
 	}
 	for _, m := range machines {
 		for _, has := range m.Report.Has {
@@ -170,13 +170,13 @@ func (r *Release) CheckAfterGaps(v *Revision) error {
 func (r *Release) nameOf(g Gap) string {
 	signed := printable.Time(time.UnixMilli(g.Number))
 	if g.version == "" {
-		return fmt.Sprintf("a change of %s from %s", r.Name, signed)
+		return fmt.Sprintf("a change to %s from %s", r.Name, signed)
 	}
 	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.version), signed)
 }
 
 // RepublishHint ends a gap in a team that is not upgraded.
-const RepublishHint = "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed or their author has left"
+const RepublishHint = "to republish a lost version, a member with full access must repeat its fleet run with --accept-gap, adding --each if its per-machine files have changed or their author has left"
 
 // GapError explains a gap, with the ways to end it.
 func (r *Release) GapError(g Gap) *fault.Error {
@@ -186,21 +186,21 @@ func (r *Release) GapError(g Gap) *fault.Error {
 		steps[0] = r.AcceptGapStep()
 	}
 	if g.batch != "" {
-		steps = append(steps, remedy.Remove("if nobody has published that version", "order", "cancel", g.batch).
-			Destroying("the waiting orders of that version"))
+		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.batch).
+			Destroying("that version's waiting orders"))
 	}
 	if r.hasUnknownKey(g.Number) {
-		return fault.New(fault.Refused, CodeMissing, "%s has a version that was signed at %s, and this computer does not know its key", r.Name, signed).
+		return fault.New(fault.Refused, CodeMissing, "%s has a version signed at %s with a key that this workstation does not recognize", r.Name, signed).
 			WithSteps(remedy.Fix(phrase.PullHint)).AddSteps(steps...)
 	}
-	return fault.New(fault.Refused, CodeMissing, "the depot lacks %s, which %s knows", r.nameOf(g), g.KnownBy).
+	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.nameOf(g), g.KnownBy).
 		WithSteps(steps...)
 }
 
 // AcceptGapStep returns the command that ends all gaps.
 func (r *Release) AcceptGapStep() remedy.Step {
-	return remedy.Remove("to go on from the versions that the depot has", "release", "sync", r.Name, "--accept-gap").
-		Destroying("the team's memory of the lost changes, so other machines may get an earlier version")
+	return remedy.Remove("to continue from the versions in the depot", "release", "sync", r.Name, "--accept-gap").
+		Destroying("the team's record of the lost changes, so other machines may get an earlier version")
 }
 
 // AskMember replaces the steps of a gap's error for a limited key, which cannot accept the gap itself.
@@ -211,7 +211,7 @@ func (r *Release) AskMember(missing error) error {
 			members = append(members, key.Comment)
 		}
 	}
-	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a full member (" + phrase.Names(members) + ")"))
+	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a member with full access (" + phrase.Names(members) + ")"))
 }
 
 // NumberToRemember returns the latest known number. A member's computer keeps the number of a lost revision until the loss

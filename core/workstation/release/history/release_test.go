@@ -15,7 +15,7 @@ func TestDepotCannotGoBackUnnoticed(t *testing.T) { // R53
 		want                           string
 	}{
 		"nobody knows more":       {2, 1, 2, ""},
-		"this computer":           {3, 2, 3, "this computer"},
+		"this workstation":        {3, 2, 3, "this workstation"},
 		"a machine":               {2, 3, 2, "kiosk"},
 		"the plane":               {3, 3, 4, "the plane"},
 		"a number from next year": {2, 2, historytest.Now.AddDate(1, 0, 0).UnixMilli(), ""},

@@ -87,7 +87,7 @@ func RequireFull(key teamlist.Key, what string) error {
 	if IsFull(key.Signer) {
 		return nil
 	}
-	return fault.New(fault.Refused, wire.CodeForbidden, "%s needs the key of a full member, and the key of %s is limited", what, key.Comment)
+	return fault.New(fault.Refused, wire.CodeForbidden, "%s requires a key with full access, but the key of %s is limited", what, key.Comment)
 }
 
 // WasFull reports whether a key belongs, or once belonged, to a full member.

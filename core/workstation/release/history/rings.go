@@ -159,7 +159,7 @@ func (v *Revision) Selection() Selection { return v.Content.Machines }
 func (r *Release) RequireRings(what string) error {
 	switch {
 	case !r.HasRings:
-		return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", what).WithSteps(remedy.Fix("", "team", "upgrade"))
+		return fault.New(fault.Refused, "team_not_upgraded", "%s requires an upgraded team", what).WithSteps(remedy.Fix("", "team", "upgrade"))
 	case !r.PlaneHasRings:
 		return tooold.Plane("for " + what)
 	}

@@ -186,9 +186,9 @@ func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
 	}
 	chosen, err := s.Choose(machines)
 	if err == nil && len(chosen) == 0 {
-		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine of the team matches %s", s).
+		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine in the team matches %s", s).
 			WithSteps(
-				remedy.Fix("a release selects by the labels in the team's directory; set them with fleet label"),
+				remedy.Fix("releases select machines by their labels in the team's directory; set them with fleet label"),
 				remedy.Fix(phrase.PullHint),
 			)
 	}
@@ -203,9 +203,9 @@ func (s Selection) checkNames(machines []*Machine) error {
 	}
 	for _, word := range slices.Concat(s.Names, s.Except) {
 		if !known[word] && !nameset.IsPattern(word) {
-			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine with the name %q", word).
+			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine named %q", word).
 				WithSteps(
-					remedy.Fix("a release needs whole names"),
+					remedy.Fix("releases require full machine names"),
 					remedy.Fix(phrase.PullHint),
 					remedy.Fix("otherwise run", "team", "save", "--all"),
 				)

@@ -129,7 +129,7 @@ func doubtSecondRollback(r *history.Release, rollback Rollback) string {
 	all := r.Candidates()
 	for _, m := range r.MachinesOf(rollback.For) {
 		if latest := all.Assign(m).Latest; latest != nil && (latest.Aborts != 0 || latest.IsAborted()) {
-			return fmt.Sprintf("%s is already back at %s, and this goes further back, to %s", r.Name, rollback.From.Version, rollback.To.Version)
+			return fmt.Sprintf("%s was already rolled back to %s; this rolls it back further, to %s", r.Name, rollback.From.Version, rollback.To.Version)
 		}
 	}
 	return ""

@@ -157,7 +157,7 @@ func TestMachineWithLostVersion(t *testing.T) { // R53
 		"and gets them":               {"publish v1 a --each=a:1; install; set 1 lost; publish v2 a --each=a:2", "a v2 2"},
 		"had none":                    {"publish v1 a; install; set 1 lost; publish v2 a", "a v2"},
 		"is sick":                     {"publish v1 a; install; set 1 lost; crash; ls a", "unhealthy, target none, keeps a version that the depot has lost"},
-		"has a stopped check":         {"publish v1 a; install; set 1 lost; stop-check a; ls a", "unhealthy, target none, its check has stopped"},
+		"has a stopped check":         {"publish v1 a; install; set 1 lost; stop-check a; ls a", "unhealthy, target none, its health check has stopped"},
 		"stays beside another ring":   {"publish v1 a; install; set 1 lost; publish v2 b; ls a", "ahead, target none, keeps a version that the depot has lost"},
 		"leaves with --only":          {"publish v1 a; install; set 1 lost; publish v2 b --only; install; sync", "a leaves"},
 		"catches up with a later one": {"publish v1 a; install; set 1 lost; publish v2; install b; expired a; sync", "a v2"},

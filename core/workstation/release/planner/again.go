@@ -36,18 +36,18 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 		state := stateOf(r, m, a)
 		if state.Lost && !newEntries {
 			return nil, fault.New(fault.Refused, history.CodeMissing, "%s has %s, which the depot has lost", m.DisplayName(), phrase.Clean(state.Has.String())).
-				WithSteps(remedy.Fix("publish that version again, or return the machine to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
+				WithSteps(remedy.Fix("publish that version again, or roll the machine back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {
-			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.DisplayName(), phrase.Clean(state.Has.String())).
-				WithSteps(remedy.Fix("to return it to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
+			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is newer than its target version", m.DisplayName(), phrase.Clean(state.Has.String())).
+				WithSteps(remedy.Fix("to roll it back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 		if state.frozen && state.Has.Version == "" && r.FrozenAt(m) == nil {
 			return nil, errFrozenEmpty(r, m)
 		}
 		if state.frozen && state.Has.Version != "" && !state.Lost && state.current() == nil {
 			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Clean(state.Has.String())).
-				WithSteps(remedy.Fix("publish that version again, and name the machine"))
+				WithSteps(remedy.Fix("publish that version again and specify the machine by name"))
 		}
 		chosen = append(chosen, state)
 	}

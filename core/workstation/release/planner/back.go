@@ -159,7 +159,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 		}
 		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
 			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
-				WithSteps(remedy.Look("select the machines of one version; to see them", "release", "ls", r.Name))
+				WithSteps(remedy.Look("select machines that have the same version; to see them", "release", "ls", r.Name))
 		}
 		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {
 			continue // aborting a promotion would leave the version on its pilots
@@ -170,7 +170,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 		if err := checkNoKeeper(r, chosen); err != nil {
 			return nil, typed, err
 		}
-		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine of %s matches %s", r.Name, typed)
+		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine in %s matches %s", r.Name, typed)
 	}
 	if len(typed.Names) > 0 {
 		return from, history.Selection{Names: history.NamesOf(machines)}, nil
@@ -191,7 +191,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 func versionBefore(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
 	inForce := from.State == history.Good && r.CheckNotHeld(from) == nil
 	if inForce && from.TakesBack != 0 {
-		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, from.Version).
+		return nil, fault.New(fault.Refused, "already_back", "%s was already rolled back to %s", r.Name, from.Version).
 			WithSteps(
 				remedy.Look("to see the machines", "release", "ls", r.Name),
 				remedy.Fix("for any other version, publish it again with fleet run --release"),
@@ -215,8 +215,8 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	})
 	switch {
 	case v == nil && len(earlier) > 0:
-		return nil, fault.Usagef("the machines of %s had different versions before it", from.Mark()).
-			WithSteps(remedy.Fix("take back one ring after the other", "release", "back", r.Name, "-l", "SELECTOR").WithPlaceholder())
+		return nil, fault.Usagef("the machines in %s had different previous versions", from.Mark()).
+			WithSteps(remedy.Fix("roll back one ring at a time", "release", "back", r.Name, "-l", "SELECTOR").WithPlaceholder())
 	case v == nil:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithSteps(remedy.Fix("publish a new version"))
 	case len(r.Gaps) > 0 && r.Gaps[0].Number > v.Number:

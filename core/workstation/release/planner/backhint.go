@@ -18,9 +18,9 @@ type BackHint struct {
 	Args     []string // the words after "back"
 }
 
-// Step returns the rollback as a step. Its text is the prefix, followed by words such as "return k1, k2 from v3 to v2".
+// Step returns the rollback as a step. Its text is the prefix, followed by words such as "roll k1, k2 back from v3 to v2".
 func (h *BackHint) Step(prefix string) remedy.Step {
-	text := fmt.Sprintf("%s return %s from %s to %s", prefix, phrase.Names(h.Machines), h.From, h.To)
+	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.Names(h.Machines), h.From, h.To)
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
@@ -113,7 +113,7 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 			continue
 		}
 		if m.Target.Mark().Number > last.Mark().Number || m.failsAtTarget() && !lastFails {
-			return fault.Usagef("fleet cannot tell whether to take back %s or %s, so select the machines", m.Target.Version, last.Version).
+			return fault.Usagef("cannot tell whether to roll back %s or %s; select the machines explicitly", m.Target.Version, last.Version).
 				WithSteps(rollbackStep(r, m.Target), rollbackStep(r, last))
 		}
 	}
@@ -125,5 +125,5 @@ func rollbackStep(r *history.Release, v *history.Revision) remedy.Step {
 	if back := hintBack(r, v); back != nil {
 		return back.Step("to")
 	}
-	return remedy.Look("to see the machines of "+v.Version, "release", "ls", r.Name)
+	return remedy.Look("to see the machines with "+v.Version, "release", "ls", r.Name)
 }

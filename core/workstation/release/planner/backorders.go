@@ -86,7 +86,7 @@ func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Deli
 // AddAbort adds the machines of an abort that get no order.
 func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
 	if isRolledBack(r, rollback.From) {
-		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" is already taken back; to go further back, name the machines or give a selector")
+		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" was already rolled back; to roll back further, specify machine names or a selector")
 	}
 	for _, m := range p.Unlisted(r.MachinesOf(rollback.For)) {
 		if waiting := WaitingForVersion(m, rollback.From); len(waiting) > 0 {

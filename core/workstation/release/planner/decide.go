@@ -55,8 +55,8 @@ type Reason string
 
 // Reasons for cancelling a waiting order.
 const (
-	NotSelected      Reason = "the machine's labels no longer call for it"
-	VersionCancelled Reason = "the version was cancelled or taken back"
+	NotSelected      Reason = "the machine's labels no longer select it"
+	VersionCancelled Reason = "the version was cancelled or rolled back"
 	Frozen           Reason = "the machine is frozen"
 	ForeignEntry     Reason = "its entry belongs to a name or label that the machine has lost"
 	ReplacedEntry    Reason = "its entry was replaced"
@@ -67,14 +67,14 @@ const (
 // Reasons for an order. Asked, ReplacedEntry, OtherAuthor and NotSelected can have both effects.
 const (
 	Asked        Reason = "the command asks for a new order"
-	Behind       Reason = "the machine lacks its good version"
-	Missed       Reason = "the machine has missed the version that is being tried"
+	Behind       Reason = "the machine is missing its good version"
+	Missed       Reason = "the machine missed the version that is being rolled out"
 	Hotfix       Reason = "the machine's hotfix needs a new order"
-	CheckStopped Reason = "the check has stopped"
+	CheckStopped Reason = "the health check has stopped"
 )
 
 // Disputed is the reason for leaving a machine alone.
-const Disputed Reason = "the plane has another name or other labels for the machine than this computer"
+const Disputed Reason = "the plane and this workstation disagree about the machine's name or labels"
 
 // Decision is one action on one machine.
 type Decision struct {

@@ -86,7 +86,7 @@ func TestStateAndRemedyOfMachine(t *testing.T) { // R53
 		"a failed first version":                {"label d role-; publish v2 d; fail; ls d", ""},
 		"one that is installed":                 {"label d role-; publish v2 d; install; set 2 failed; ls d", "failed, target none, has v2, which is not good"},
 		"a first version on trial":              {"label d role-; publish v2 d; publish v3 a; ls d", "behind, target none, v2 waiting"},
-		"a stopped check":                       {"stop-check a; ls a", "unhealthy, target v1, its check has stopped"},
+		"a stopped check":                       {"stop-check a; ls a", "unhealthy, target v1, its health check has stopped"},
 		"a sick old agent":                      {"crash a; old-agent; ls", ""},
 		"a sick machine of an old team":         {"crash a; old-team; ls", ""},
 		"an undecided version":                  {"set 1 undecided; ls a", "current, target none, -"},
@@ -168,9 +168,9 @@ func TestRepairAndItsRemedy(t *testing.T) { // R53
 		"a forgotten trial that machines have":        {"publish v2; install; set 2 unproven; set 2 forgotten; ls", ""},
 		"a damaged publication":                       {"publish v2 --cut; set 2 damaged; ls", "damaged"},
 		"a deferred machine has the trial":            {"label a fleet.freeze=all; publish v2; label a fleet.freeze-; sync; install; set 2 unproven; sync", ""},
-		"a set-up passes a freeze":                    {"label d fleet.freeze=all; sync", "no label delays the first set-up of d; d v1"},
+		"a set-up passes a freeze":                    {"label d fleet.freeze=all; sync", "labels do not delay the initial setup of d; d v1"},
 		"a replacement does not":                      {"label d fleet.freeze=all fleet.frozen.till=v1; sync", "d v1"},
-		"nor does a window delay a set-up's rollback": {"label a fleet.window=sun; label d fleet.window=sun; publish v2 d; cancelled; set 2 good; back", "no label delays the first set-up of d; d v1"},
+		"nor does a window delay a set-up's rollback": {"label a fleet.window=sun; label d fleet.window=sun; publish v2 d; cancelled; set 2 good; back", "labels do not delay the initial setup of d; d v1"},
 	}.check(t, "publish v1; install; ")
 }
 

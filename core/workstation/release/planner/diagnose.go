@@ -36,13 +36,13 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 		}
 		if move.Holds && (canMove || !shown.OnItsWay) {
 			shown.ForeignEntry = move.Left
-			shown.Why = "still has the entry " + move.Left
+			shown.Why = "still has the per-machine file " + move.Left
 		}
 		switch {
 		case r.InheritedVersion(m.Machine) != "" && r.FrozenAt(m.Machine) == nil && !shown.OnItsWay:
 			shown.Obstacle = errFrozenEmpty(r, m.Machine)
 		case missesCopy(r, m) && !shown.OnItsWay:
-			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the entry of its new label or name"))
+			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
 		case m.Target == nil, m.Target.Content == nil, shown.Remedy == RemedyEach:
 		case shown.Remedy == RemedySync, shown.Remedy == RemedyFailed, r.HasLossAfter(m.Target): // a restore can lose an entry that was added later
 			shown.Obstacle = fault.Of(obstacle(r, sets, m))
@@ -59,10 +59,10 @@ func missesCopy(r *history.Release, m MachineState) bool {
 }
 
 func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {
-	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no such good version for it", m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
+	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no good version that it can install while frozen", m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
 		WithSteps(
-			remedy.Fix("publish a version with fleet run --release, and name the machine"),
-			remedy.Fix("or end the freeze", "label", m.DisplayName(), releasestate.FreezeLabel+"-"),
+			remedy.Fix("publish a version with fleet run --release and specify the machine by name"),
+			remedy.Fix("or unfreeze it", "label", m.DisplayName(), releasestate.FreezeLabel+"-"),
 		)
 }
 
@@ -75,7 +75,7 @@ func obstacle(r *history.Release, sets Sets, m MachineState) error {
 		return err
 	}
 	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
-		return fault.New(fault.Refused, orderspec.CodeWithheld, "nobody has confirmed %s", m.DisplayName())
+		return fault.New(fault.Refused, orderspec.CodeWithheld, "%s has not been confirmed", m.DisplayName())
 	}
 	if m.Target.Entries == 0 {
 		return nil
@@ -85,7 +85,7 @@ func obstacle(r *history.Release, sets Sets, m MachineState) error {
 	}
 	entry, err := entryOf(r, sets, m.Target, m.Machine)
 	if err == nil && entry.Archive == nil {
-		return fault.New(fault.NotFound, orderspec.CodeNoEntry, "%s has no files of --each for %s", r.Name, m.DisplayName())
+		return fault.New(fault.NotFound, orderspec.CodeNoEntry, "%s has no per-machine files for %s", r.Name, m.DisplayName())
 	}
 	return err
 }

@@ -58,7 +58,7 @@ func (c *EntryChanges) Doubt() string {
 	if len(c.Returned) == 0 {
 		return ""
 	}
-	return "these entries return to a value that was replaced: " + strings.Join(nameset.Fold(c.Returned), ", ")
+	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.Fold(c.Returned), ", ")
 }
 
 // AddEntryChanges names the entries that a new revision replaces, for its machines and for future machines.
@@ -69,7 +69,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 	if checkReadable(all) != nil {
 		last := history.Find(r.Revisions, func(other *history.Revision) bool { return other.Entries == other.Number && other.CopiedFrom == 0 })
 		if hasOwnEach && last != nil && last.NewEntries {
-			p.AddDoubt(fmt.Sprintf("%s has replaced entries of %s, and a job cannot check that --each has the new ones", r.Rights.PersonOf(last.Signer), r.Name))
+			p.AddDoubt(fmt.Sprintf("%s replaced per-machine files in %s, and a job cannot verify that --each contains the new ones", r.Rights.PersonOf(last.Signer), r.Name))
 		}
 		return
 	}
@@ -92,7 +92,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 		}
 	}
 	if len(changes.Changed) > 0 {
-		p.Warnings = append(p.Warnings, "these entries change: "+strings.Join(nameset.Fold(changes.Changed), ", "))
+		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.Fold(changes.Changed), ", "))
 	}
 	p.AddDoubt(changes.Doubt())
 }
@@ -125,10 +125,10 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 	for _, names := range selection {
 		again = append(again, "--again", names)
 	}
-	return nil, fault.New(fault.Refused, CodeDiffers, "the version has other entries for %s", phrase.Names(changed)).
+	return nil, fault.New(fault.Refused, CodeDiffers, "the version has different per-machine files for %s", phrase.Names(changed)).
 		WithSteps(
 			remedy.Fix("to replace them first", again...).Then(sync...),
-			remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),
+			remedy.Fix("to add only the new files, leave the changed ones out of the directory"),
 		)
 }
 

@@ -104,8 +104,8 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 		switch s.use(source) {
 		case skipSet:
 		case skipOutOfReach:
-			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
-				WithSteps(againWithEach("to give it an entry", r, name))
+			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because the per-machine files in %s were signed by a key that has no access to the machine", r.Name).
+				WithSteps(againWithEach("to give it a per-machine file", r, name))
 		case supersedeSet:
 			number = max(number, source.Entries)
 		case endSearch:
@@ -130,8 +130,8 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 }
 
 func errNoCurrentEntry(r *history.Release, machine string) error {
-	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order, because %s has no current entry for the machine", r.Name).
-		WithSteps(againWithEach("to give it an entry", r, machine))
+	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because %s has no current per-machine file for the machine", r.Name).
+		WithSteps(againWithEach("to give it a per-machine file", r, machine))
 }
 
 func againWithEach(text string, r *history.Release, machine string) remedy.Step {
@@ -174,8 +174,8 @@ func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) erro
 	if m == nil || number >= entryOn(r, m) {
 		return nil
 	}
-	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
-		WithSteps(againWithEach("to give the entry again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
+	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order was created because the machine may have a newer per-machine file for %s than the depot has", r.Name).
+		WithSteps(againWithEach("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
 }
 
 // Sets gives the planner the stored entries of a release. They can be large, so it asks only for those that it needs.
@@ -226,7 +226,7 @@ func (entry *NamedEntry) takeFrom(sets Sets) TakeEntry {
 		exists := func(name string) bool { return entries[name].Archive != nil }
 		chosen, err := orderspec.ChooseEntry(q.Name, q.Labels, exists)
 		if !exists(chosen) {
-			return cmp.Or(err, error(fault.New(fault.NotFound, orderspec.CodeNoEntry, "no entry")))
+			return cmp.Or(err, error(fault.New(fault.NotFound, orderspec.CodeNoEntry, "no per-machine file")))
 		}
 		*entry = NamedEntry{chosen, entries[chosen].Archive, source}
 		return nil

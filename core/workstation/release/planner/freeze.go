@@ -94,12 +94,12 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 	if typed.DailySet {
 		return nil, typed.ApplyDaily(&d.Content.Work)
 	}
-	const advice = "; to start at once, add --window any"
+	const advice = "; to start immediately, add --window any"
 	if kept := d.VersionWindow(r); !kept.IsZero() {
-		notes = append(notes, fmt.Sprintf("the orders of %s wait for its window %s", d.Version.Mark(), kept)+advice)
+		notes = append(notes, fmt.Sprintf("the orders for %s will wait for its window %s", d.Version.Mark(), kept)+advice)
 	}
 	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return d.followsLabel(r, m) }) {
-		notes = append(notes, "machines change their version only in their "+releasestate.WindowLabel+advice)
+		notes = append(notes, "machines change versions only during their "+releasestate.WindowLabel+advice)
 	}
 	return notes, nil
 }
@@ -111,20 +111,20 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	}
 	mark := d.Version.Mark()
 	if frozen := names(func(m *history.Machine) bool { return d.breaksFreeze(r, m) }); frozen != "" {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("warning: %s overrides the freeze of %s", mark, frozen))
+		p.Warnings = append(p.Warnings, fmt.Sprintf("warning: %s overrides the freeze on %s", mark, frozen))
 	}
 	exempt := names(func(m *history.Machine) bool {
 		passesFreeze := releasestate.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
 		return d.ChangesVersion() && r.IsSettingUp(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
 	})
 	if exempt != "" {
-		p.Warnings = append(p.Warnings, "no label delays the first set-up of "+exempt)
+		p.Warnings = append(p.Warnings, "labels do not delay the initial setup of "+exempt)
 	}
 	overridden := names(func(m *history.Machine) bool {
 		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
 	})
 	if overridden != "" {
-		p.AddDoubt(fmt.Sprintf("--window overrides %s of %s", releasestate.WindowLabel, overridden))
+		p.AddDoubt(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))
 	}
 	if !d.ChangesVersion() || !unhealthyEverywhere(r)[mark.Number] {
 		return
@@ -144,10 +144,10 @@ func FrozenEffect(m *history.Machine, release string) Effect {
 
 // errAllFrozen returns the error for a version that no machine could prove.
 func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
-	return fault.New(fault.Refused, "frozen", "%s is not published, because all its machines are frozen: %s", v.Mark(), phrase.Names(history.NamesOf(machines))).
+	return fault.New(fault.Refused, "frozen", "%s was not published because all its machines are frozen: %s", v.Mark(), phrase.Names(history.NamesOf(machines))).
 		WithSteps(
-			remedy.Fix("to override the freeze once, name the machines"),
-			remedy.Fix("to end the freeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
+			remedy.Fix("to override the freeze once, specify the machines by name"),
+			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
 		)
 }
 
@@ -192,7 +192,7 @@ func doubtFrozenRollback(r *history.Release, plan *Preview) string {
 	}
 	for _, o := range plan.Outcomes {
 		if frozen[o.ID] && o.Action == Installs && o.From != o.To {
-			return fmt.Sprintf("%s is frozen, and may never have had %s; --to VERSION chooses another version", o.Name, o.To)
+			return fmt.Sprintf("%s is frozen and may never have had %s; use --to VERSION to choose another version", o.Name, o.To)
 		}
 	}
 	return ""
@@ -215,7 +215,7 @@ func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.St
 		names[c] = append(names[c], m.DisplayName())
 	}
 	for _, c := range changes {
-		text := fmt.Sprintf("%s stays on %s until the next version; for the version of the others", c.from.Mark(), phrase.Names(names[c]))
+		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.Names(names[c]))
 		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.Fold(names[c]), []string{"--to", c.to.Version})...))
 	}
 	return steps

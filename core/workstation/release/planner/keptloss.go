@@ -43,11 +43,11 @@ func CheckNotAllLost(r *history.Release) error {
 	if r.Exists() || len(keepers) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost all versions of %s, which stays on %s", r.Name, phrase.Names(history.NamesOf(keepers))).
+	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.Names(history.NamesOf(keepers))).
 		WithSteps(
-			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had such files"),
+			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had per-machine files"),
 			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
-				Destroying("the release, with its health check on all machines"),
+				Destroying("the release and its health check on all machines"),
 		)
 }
 
@@ -72,8 +72,8 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 	if len(needing) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost the files of --each that %s has on %s", r.Name, phrase.Names(history.NamesOf(needing))).
-		WithSteps(remedy.Fix("publish this version with --each and the directory that has them"))
+	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.Names(history.NamesOf(needing))).
+		WithSteps(remedy.Fix("publish this version with --each and the directory that contains them"))
 }
 
 // hasLostEntry reports whether the depot may have only an earlier entry for a machine than the machine itself. The
@@ -183,7 +183,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 		if back := hintBackFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
-		return fault.Usagef("%s has %s, which the depot has lost, so name the machines that go back", m.DisplayName(), phrase.Clean(has.String())).
+		return fault.Usagef("%s has %s, which the depot has lost; specify which machines to roll back", m.DisplayName(), phrase.Clean(has.String())).
 			WithSteps(first, rollbackStep(r, rollback.From))
 	}
 	return nil

@@ -65,7 +65,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	case len(own) > 0:
 		p.For = history.AnyOf(own)
 	default:
-		return p, fault.New(fault.Refused, wire.OrderReplaced, "all machines should have later versions than %s", v.Mark()).WithSteps(remedy.Look("", "release", "ls", r.Name))
+		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
 	p.Done = p.For.IsCoveredBy(own)
 	matches, err := p.For.Matcher()
@@ -78,7 +78,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 			return releasestate.IsOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
 		}
 		if other.Base == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
-			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is under way", v.Mark()).
+			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is in progress", v.Mark()).
 				WithSteps(remedy.Look("", "order", "wait", other.Submitter+":"+other.BatchID()))
 		}
 	}
@@ -92,7 +92,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	}
 	p.Warnings = warnings
 	if rings := describeRings(r, Unfrozen(r, p.Machines, p.Typed)); typed == nil && len(rings) > 1 {
-		p.Doubt = fmt.Sprintf("without a selection, %s goes to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
+		p.Doubt = fmt.Sprintf("without a selection, %s would go to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
 	}
 	return p, nil
 }
@@ -129,12 +129,12 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 		return nil, err
 	}
 	if len(failing) < len(pilots) {
-		return []string{fmt.Sprintf("the health check of %s fails on %s", v.Mark(), phrase.Names(failing))}, nil
+		return []string{fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.Names(failing))}, nil
 	}
-	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), phrase.Names(failing)).
+	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.Names(failing)).
 		WithSteps(
 			remedy.Look("to see what to do", "overview"),
-			remedy.Fix("if the version is not the cause, fix the machine, or publish the version for all with fleet run --release"),
+			remedy.Fix("if the version is not the cause, fix the machine, or publish the version to all machines with fleet run --release"),
 		)
 }
 
@@ -144,7 +144,7 @@ func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*hist
 	for _, m := range machines {
 		if target := all.Assign(m).Target; target != nil && target.Mark().Number > v.Number && !v.Selects(m) {
 			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get %s, because %s for %s was published after it", v.Mark(), target.Version, m.DisplayName()).
-				WithSteps(remedy.Fix("publish " + v.Version + " again for these machines with fleet run --release; fleet release get writes its files"))
+				WithSteps(remedy.Fix("publish " + v.Version + " again for these machines with fleet run --release; fleet release get downloads its files"))
 		}
 	}
 	return nil
@@ -159,9 +159,9 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 	case v.State != history.Good:
 		why = history.StateWords(v.State)
 	case v.Number < r.Floor():
-		why = "was ended by a later version"
+		why = "was superseded by a later version"
 	case !slices.Contains(r.InForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBack == v.Number }) != nil:
-		why = "was taken back"
+		why = "was rolled back"
 	default:
 		return r.CheckFiles(v)
 	}

@@ -37,9 +37,9 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	for _, m := range dropped {
 		plan.Add(m, Outcome{Effect: Effect{Action: Leaves, Reason: "once " + draft.Version + " is good"}, Outside: true})
 	}
-	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines leave %s: %s", draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
+	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s", draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
 	if !draft.Only {
-		plan.Warnings = append(plan.Warnings, "for versions that let the other machines stay, an administrator first runs: fleet team upgrade")
+		plan.Warnings = append(plan.Warnings, "to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")
 	}
 }
 
@@ -86,14 +86,14 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 	}
 	v.SetID, v.Content.Work.Each = before.SetID, before.EachName
 	if slices.ContainsFunc(v.Content.Work.Files, func(name orderspec.FileName) bool { return name.String() == string(v.EachName) }) {
-		return fault.Usagef("--file and the entries of %s both have the last name %s", r.Name, string(v.EachName))
+		return fault.Usagef("--file and the per-machine files of %s both use the base name %s", r.Name, string(v.EachName))
 	}
 	return r.CheckEntries(before)
 }
 
 // ErrNoEntries returns the error for a version without --each.
 func ErrNoEntries(v *history.Revision) error {
-	return fault.Usagef("%s has no entries", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
+	return fault.Usagef("%s has no per-machine files", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 
 // Repeated returns the version to which a draft with a known name only adds missing orders, or nil if it needs a new number.
@@ -134,7 +134,7 @@ func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*histor
 	}
 	machines = history.Filter(machines, func(m *history.Machine) bool { return own.CountsOn(m.Address) })
 	if len(machines) == 0 {
-		return nil, fault.New(fault.Refused, wire.OrderNotAllowed, "the key of %s counts on no machine that matches %s", own.Comment, draft.Machines)
+		return nil, fault.New(fault.Refused, wire.OrderNotAllowed, "the key of %s has no access to any machine that matches %s", own.Comment, draft.Machines)
 	}
 	return machines, nil
 }
@@ -169,8 +169,8 @@ func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key)
 	if member == "" {
 		return nil
 	}
-	return fault.New(fault.Refused, "version_taken_back", "%s has taken back %s=%s, and a limited key cannot bring it back", r.Rights.PersonOf(member), r.Name, version).
-		WithSteps(remedy.Fix("publish a new version, or ask a full member to publish this version again"))
+	return fault.New(fault.Refused, "version_taken_back", "%s rolled back %s=%s, and a limited key cannot publish it again", r.Rights.PersonOf(member), r.Name, version).
+		WithSteps(remedy.Fix("publish a new version, or ask a member with full access to publish this version again"))
 }
 
 // earlierPublication is like findPublication. If the version was published for several rings, it prefers the publication
@@ -201,8 +201,8 @@ func (draft Publication) checkSame(v *history.Revision, work *history.Body) erro
 		same = bytes.Equal(digest, v.Digest) || bytes.Equal(digest, v.DigestWithoutWindow)
 	}
 	if err == nil && (!same || (work.Work.Each != "" && v.Entries == 0)) {
-		return fault.New(fault.Refused, CodeDiffers, "%s is published with other scripts, files, options or machines, and a version never changes", v.Mark()).
-			WithSteps(remedy.Fix("publish this under a new version"))
+		return fault.New(fault.Refused, CodeDiffers, "%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
+			WithSteps(remedy.Fix("publish this as a new version"))
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func TestRightsToPublish(t *testing.T) { // R53
 			key, _ := teamlist.FindKey(tm.r.Rights.Keys, test.key)
 			err := cmp.Or(test.draft.CheckOnly(key), test.draft.CheckGaps(tm.r, key))
 			got := cmp.Or(fault.Of(err), new(fault.Error))
-			if got.Code != test.code || strings.Contains(got.Hint, "a full member (") != test.asksMember {
+			if got.Code != test.code || strings.Contains(got.Hint, "a member with full access (") != test.asksMember {
 				t.Errorf("got %q with the hint %q", got.Code, got.Hint)
 			}
 		})

@@ -75,6 +75,6 @@ func (repeat Repetition) WindowWarnings() []string {
 	if !repeat.WindowChosen || len(unchanged) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("warning: --window does not change the waiting orders of %s; first run: fleet order cancel %s",
+	return []string{fmt.Sprintf("warning: --window does not affect the waiting orders for %s; first run: fleet order cancel %s",
 		phrase.Names(history.NamesOf(unchanged)), printable.Shell(v.Submitter+":"+v.BatchID()))}
 }

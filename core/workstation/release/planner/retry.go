@@ -28,7 +28,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
 	}
 	if live.About.Repeats() {
-		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithSteps(remedy.Fix("to repeat the orders that have failed", "release", "sync", mark.Name, "--failed"))
+		return nil, fault.Usagef("the machines in this batch already have %s", mark).WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
 	}
 	if err := r.CheckExists(); err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
 	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
 	if v == nil || v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v) {
-		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
 	if err := cmp.Or(r.CheckNotHeld(v), r.CheckAfterGaps(v)); err != nil {
 		return nil, err

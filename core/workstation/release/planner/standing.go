@@ -131,9 +131,9 @@ func (s MachineState) why() string {
 	case s.State == releasestate.Ahead:
 		return "should have " + cmp.Or(s.Target, s.Latest).Version
 	case s.Has.CheckStopped:
-		return "its check has stopped"
+		return "its health check has stopped"
 	case s.State == releasestate.Behind && s.current() != nil:
-		return "lacks its new entry"
+		return "is missing its new per-machine file"
 	case s.State == releasestate.Behind:
 		return "no order on its way"
 	}

@@ -69,7 +69,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 		for _, d := range p.Decide(m) {
 			switch {
 			case d.Action == Skipped:
-				plan.miss(m, fault.New(fault.Refused, "label_disputed", "nothing changes, because %s", d.Reason).
+				plan.miss(m, fault.New(fault.Refused, "label_disputed", "nothing was changed because %s", d.Reason).
 					WithSteps(remedy.Fix(phrase.PullHint), remedy.Look("if they still differ", "overview")))
 			case d.Action == CancelsOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
@@ -201,7 +201,7 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 	for i, o := range preview.Outcomes {
 		listed[o.ID] = true
 		if name := p.Moves[o.ID].Entry.Name; name != "" && o.Action == Installs {
-			preview.Outcomes[i].Reason = strings.TrimSuffix("with the entry "+name+", "+o.Reason, ", ")
+			preview.Outcomes[i].Reason = strings.TrimSuffix("with the per-machine file "+name+", "+o.Reason, ", ")
 		}
 	}
 	for _, m := range plan.Concerned {
@@ -215,13 +215,13 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 func (p *Planner) whySkipped(m MachineState) Effect {
 	switch {
 	case len(p.ordersFor(m)) > 0:
-		return Effect{Action: Skipped, Reason: "an error prevents its order"}
+		return Effect{Action: Skipped, Reason: "an error prevents creating its order"}
 	case p.Moves[m.ID].Holds:
-		return Effect{Action: Skipped, Reason: "still has the entry " + p.Moves[m.ID].Left}
+		return Effect{Action: Skipped, Reason: "still has the per-machine file " + p.Moves[m.ID].Left}
 	case m.ShownState() == releasestate.Frozen:
 		return FrozenEffect(m.Machine, p.r.Name)
 	case len(p.withFailed().ordersFor(m)) > 0:
-		return Effect{Action: Skipped, Reason: "its order has failed, and only fleet release sync --failed repeats it"}
+		return Effect{Action: Skipped, Reason: "its order failed and is retried only by fleet release sync --failed"}
 	}
 	return Effect{}
 }
@@ -256,7 +256,7 @@ func planRemoval(r *history.Release, opts Request, now time.Time) (plan SyncPlan
 	}
 	if err := v.CheckPublisher(); err != nil {
 		return plan, fault.Of(err).WithSteps(remedy.Remove("to remove it yourself, with all its versions, files and secrets", "release", "rm", v.Release).
-			Destroying("the release, with its health check on all machines"))
+			Destroying("the release and its health check on all machines"))
 	}
 	plan.Deliveries = []*Delivery{newCatchUp(v, machines, now)}
 	return plan, nil

@@ -20,7 +20,7 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 		return nil
 	}
 	if !work.NotBefore.IsZero() {
-		notes = append(notes, "machines that return or come later do not wait for the time of day in --not-before; for that, use --window 02:00-04:00")
+		notes = append(notes, "the time of day in --not-before does not apply to machines that come online or join later; to restrict them too, use --window 02:00-04:00")
 	}
 	all := r.Candidates()
 	for _, m := range machines {
@@ -28,7 +28,7 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 			continue
 		}
 		if v := all.Assign(m).Target; v != nil && v.Content != nil && !v.Content.Work.Window.IsZero() {
-			return append(notes, fmt.Sprintf("%s has --window %s, and these orders have no window", v.Mark(), v.Content.Work.Window))
+			return append(notes, fmt.Sprintf("%s has --window %s, but these orders have no window", v.Mark(), v.Content.Work.Window))
 		}
 	}
 	return notes
@@ -42,7 +42,7 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 	}
 	for _, change := range p.Changes() {
 		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
-			notes = append(notes, fmt.Sprintf("warning: %s goes back from %s to the earlier version %s on %s", r.Name, change.From, change.To, phrase.Names(nameset.Fold(change.Machines))))
+			notes = append(notes, fmt.Sprintf("warning: %s will be downgraded from %s to the earlier version %s on %s", r.Name, change.From, change.To, phrase.Names(nameset.Fold(change.Machines))))
 		}
 	}
 	return notes
@@ -50,7 +50,7 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 
 // OlderProgramsNote returns the note for a team's first use of a feature that older command lines get wrong.
 func OlderProgramsNote(mistake string) string {
-	return "fleet up to 0.1.0-2108 " + mistake + "; update it for all colleagues and jobs"
+	return "fleet up to 0.1.0-2108 " + mistake + "; make sure that all colleagues and jobs use a newer fleet"
 }
 
 // SelectorNotes returns OlderProgramsNote if a new revision is the first of its release that tests a label without a value.
@@ -83,5 +83,5 @@ func LabelEntryNotes(r *history.Release, sets Sets, names []string) []string {
 	if !slices.ContainsFunc(names, orderspec.IsLabelEntry) || slices.ContainsFunc(r.Revisions, mayHaveOne) {
 		return nil
 	}
-	return []string{OlderProgramsNote("finds no entry of a label, and misreports its machines")}
+	return []string{OlderProgramsNote("cannot find per-machine files that are named after a label, and misreports their machines")}
 }

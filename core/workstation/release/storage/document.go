@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-var errMalformed = errors.New("it is not what its name says")
+var errMalformed = errors.New("its content does not match its name")
 
 // OpenDocument verifies and parses an object. It skips unknown fields.
 func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File) (s history.SignedDoc[T], err error) {

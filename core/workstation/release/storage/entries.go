@@ -87,7 +87,7 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 		return err
 	}
 	if begun := s.release.Revision(s.Entries); begun != nil && len(docs) < begun.EntryParts {
-		return fault.New(fault.Refused, history.CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
+		return fault.New(fault.Refused, history.CodeMissing, "the depot is missing per-machine files for %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
 	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
 	entries := map[string]history.Entry{}
@@ -118,7 +118,7 @@ func (s *EntrySet) NoteUnknown() {
 		}
 	}
 	if len(unknown) > 0 {
-		s.shelf.Client.Progress.Notef("fleet: these entries wait for machines with their names: %s", phrase.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+		s.shelf.Client.Progress.Notef("fleet: no machine has these names yet, so their per-machine files are kept for later: %s", phrase.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
 	}
 }
 
@@ -140,20 +140,20 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 			continue
 		}
 		if orderspec.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
-			if err := s.release.RequireRings("the entry " + name); err != nil {
+			if err := s.release.RequireRings("the per-machine file " + name); err != nil {
 				return nil, err
 			}
 		}
 		archive, err := dir.Archive(name, s.EachName)
 		if err != nil && !s.release.HasMachineFor(name) {
-			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not the name of a machine: %s", name, err)
+			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not a valid machine name: %s", name, err)
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
 		if size += len(archive); size > maxEntriesBytes {
-			return nil, fault.Usagef("the entries in %s are larger than %d MiB together", string(dir), maxEntriesBytes>>20)
+			return nil, fault.Usagef("the per-machine files in %s total more than %d MiB", string(dir), maxEntriesBytes>>20)
 		}
 		if known, has := s.ByName[name]; !has {
 			s.ByName[name] = history.Entry{Archive: archive, Digest: rand.Text()}
@@ -238,13 +238,13 @@ func (s *EntrySet) Store(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{Header: s.shelf.Header(history.KindEntries, r.Name, s.Entries), At: time.Now().UTC(), Sealed: sealed}, "the entries of "+r.Name); err != nil {
+		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{Header: s.shelf.Header(history.KindEntries, r.Name, s.Entries), At: time.Now().UTC(), Sealed: sealed}, "the per-machine files of "+r.Name); err != nil {
 			return err
 		}
 	}
 	clear(s.Added)
 	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
-		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{Header: s.shelf.Header(history.KindCopies, r.Name, s.Entries), At: time.Now().UTC(), Copies: part}, "the machines' copies of the entries of "+r.Name); err != nil {
+		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{Header: s.shelf.Header(history.KindCopies, r.Name, s.Entries), At: time.Now().UTC(), Copies: part}, "the machines' copies of the per-machine files of "+r.Name); err != nil {
 			return err
 		}
 	}

@@ -77,13 +77,13 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	must(err)
 	h := s.Header(history.KindEntries, r.Name, set.Entries)
 	memberWrites(h, history.EntriesDoc{Header: h, At: now, Sealed: entries})
-	jobGets("nobody has sealed an entry of till")
+	jobGets("no per-machine file in till")
 
 	memberSeals(kiosk.OneTime, "copy for the one-time key")
 	now = sealedAt.Add(24*24*time.Hour - time.Second)
 	jobGets("copy for the one-time key")
 	now = now.Add(time.Second)
-	jobGets("sealed for the machine's admission more than 24 days ago")
+	jobGets("encrypted for the machine's admission more than 24 days ago")
 
 	memberSeals(kiosk.Address, "copy for its own key")
 	now = now.AddDate(1, 0, 0)

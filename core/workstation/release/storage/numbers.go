@@ -28,7 +28,7 @@ func ReadNumbers(client *batch.Client) (numbers map[string]int64, path string, e
 // RememberNumbers stores the latest numbers. If that fails, the plane and the machines still know them.
 func RememberNumbers(client *batch.Client, releases ...*history.Release) {
 	if err := writeNumbers(client, releases); err != nil {
-		client.Progress.Verbosef("cannot remember the numbers of the releases: %v", err)
+		client.Progress.Verbosef("cannot save the release numbers: %v", err)
 	}
 }
 

@@ -168,7 +168,7 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 	if err != nil && s.Client.DryRun { // a dry run needs no key, and then shows what a full member would do
 		if i := slices.IndexFunc(r.Rights.Keys, func(key teamlist.Key) bool { return r.TrustOf(key.Fingerprint) == history.Full }); i >= 0 {
 			s.noKeyWarning.Do(func() {
-				s.Client.Progress.Notef("fleet: warning: the real command needs a key: %s", fault.Of(err).Msg)
+				s.Client.Progress.Notef("fleet: warning: without --dry-run, this command needs a key: %s", fault.Of(err).Msg)
 			})
 			return r.Rights.Keys[i], nil
 		}
@@ -179,9 +179,9 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 	fingerprint := ssh.FingerprintSHA256(public)
 	key, counts := teamlist.FindKey(r.Rights.Keys, fingerprint)
 	if !counts {
-		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign for a release", fingerprint).
+		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign a release", fingerprint).
 			WithSteps(
-				remedy.Fix("name another key with --sign-key"),
+				remedy.Fix("specify another key with --sign-key"),
 				localstate.PullStep,
 			)
 	}
@@ -217,7 +217,7 @@ func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) 
 		return value, s.noKeyError()
 	}
 	if err != nil || json.Unmarshal(text, &value) != nil {
-		return value, errors.New("the sealed part of the release is damaged")
+		return value, errors.New("the encrypted part of the release is corrupt")
 	}
 	return value, nil
 }
@@ -236,7 +236,7 @@ func (s *Shelf) hasNoKeys() bool {
 func (s *Shelf) noKeyError() error {
 	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.PullHint))
 	if !s.isReader() {
-		steps = append(steps, remedy.Look("a job never gets that key; it sees the machines' versions with", "release", "ls"))
+		steps = append(steps, remedy.Look("jobs never receive that key; a job can see the machines' versions with", "release", "ls"))
 	}
 	return fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey).WithSteps(steps...)
 }
