@@ -162,13 +162,13 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 		}
 		if why := err.Error(); why != said {
 			said = why
-			f.notice("no answer (" + why + "), trying again")
+			f.notice("no response (" + why + "), trying again")
 		}
 	}
 }
 
 func (f *follower) startUnknown(id string, err error) error {
-	return fault.New(fault.Unreachable, "connection_lost", "cannot find out whether session %s started: %w", id, err).
+	return fault.New(fault.Unreachable, "connection_lost", "cannot determine whether session %s started: %w", id, err).
 		WithHint("to see whether the session exists, run: fleet sessions %s", cmp.Or(f.Machine, "MACHINE"))
 }
 
