@@ -151,7 +151,7 @@ func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, e
 			return own, nil, fault.Usagef("%s is not a program for a platform that fleet supports", path)
 		}
 		if first, twice := others[platform]; twice {
-			return own, nil, fault.Usagef("%s and %s are both for %s", first.path, path, platform)
+			return own, nil, fault.Usagef("builds %s and %s both target platform %s", first.path, path, platform)
 		}
 		others[platform] = givenBuild{path, program}
 	}

@@ -146,7 +146,7 @@ func (c *Catalog) keptImage(f Found) (*image, error) {
 	case err != nil:
 		return nil, err
 	case sum != want:
-		return nil, fmt.Errorf("the copy has the SHA-256 %s", sum)
+		return nil, fmt.Errorf("the copy has an unexpected SHA-256 hash %s", sum)
 	}
 	return &image{path: path, sha256: sum}, unix.Access(path, unix.X_OK) // the file system may forbid programs
 }

@@ -113,7 +113,7 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 	code := requestCode(a.code)
 	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
 	if i < 0 {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "no image copy is waiting with this code").WithHint("fleet approve --waiting")
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").WithHint("fleet approve --waiting")
 	}
 	one := waiting.copies[i]
 	name := cmp.Or(a.identity.name, one.Serial)

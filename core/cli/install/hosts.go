@@ -69,7 +69,7 @@ func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 	at := slices.IndexFunc(options, func(w string) bool { return strings.HasPrefix(strings.ToLower(w), "name=") && strings.Contains(w, "[") })
 	if at >= 0 {
 		if names, err = nameset.Expand(options[at]); err != nil || len(names) != len(hosts) {
-			l.refuse(where, fmt.Errorf("the range in %q does not have one name for each of the %d hosts", options[at], len(hosts)))
+			l.refuse(where, fmt.Errorf("invalid name range %q: must expand to %d names, one per host", options[at], len(hosts)))
 			return
 		}
 	}

@@ -40,7 +40,7 @@ func hostsIn(t testing.TB, name string, content []byte) string {
 func TestHostsFileTakesRanges(t *testing.T) {
 	for text, want := range map[string]string{
 		"ops@web[09:10].lan:2222 name=shop-[1-2] label.a=b\n[fe80::1]:22\n": "ops@web09.lan:2222 shop-1 a=b\nops@web10.lan:2222 shop-2 a=b\n[fe80::1]:22\n",
-		"web[1:3] name=shop[1:2]\n":                                         "does not have one name for each of the 3 hosts",
+		"web[1:3] name=shop[1:2]\n":                                         "must expand to 3 names, one per host",
 		"web[1:3] name=shop\n":                                              "already uses the name shop",
 		"web[3:1]\n":                                                        "cannot expand",
 		"host\n":                                                            "host\n",

@@ -42,7 +42,7 @@ const inventoryWithin = 2 * time.Minute
 func readInventory(ctx context.Context, c *command.Call, base install.Options, file string) ([]install.Options, error) {
 	program, err := exec.LookPath("ansible-inventory")
 	if err != nil || file == "-" {
-		return nil, fault.Usagef("the hosts file is an Ansible inventory, which fleet can read only from a file and with ansible-inventory installed").
+		return nil, fault.Usagef("cannot read the Ansible inventory: it must be a file, and ansible-inventory must be installed").
 			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
 	text, err := runAnsible(ctx, c, program, "--list", "--inventory="+file)

@@ -66,7 +66,7 @@ func (s *setup) checkFormerPlane() error {
 	if team.Dir != "" {
 		giveUp = command.Quote("fleet", "team", "forget", "--plane", url) + " && " + giveUp + " && " + command.Quote("mv", team.Dir, aside+"-team")
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this workstation already knows a previous plane at %s; nothing was changed", url).
+	return fault.New(fault.Refused, wire.CodeConflict, "this workstation is still configured for a previous plane at %s; nothing was changed", url).
 		WithHint("to restore that plane from its backup, run planed setup --restore on the host\nto abandon it and its machines, first run: %s", giveUp)
 }
 

@@ -75,7 +75,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	d.HasEnvFile = len(opts.values.variables.Files) > 0
 	d.Pacing = opts.batchPacing
 	if !selection.OnlyLabelsAndNames() {
-		return d, fault.Usagef("--release can select machines only by label and name, because the team signs nothing else")
+		return d, fault.Usagef("--release can select machines only by label and name: other fields are not signed by the team")
 	}
 	d.Machines.Selector = selection.Selector()
 	d.Machines.Names, d.Machines.Except = selection.Names()

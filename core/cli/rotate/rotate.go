@@ -167,7 +167,7 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	}
 	if b := wire.FindBlocker(m.Readiness.Blockers, wire.CodeDiskForgets); b != nil {
 		name := phrase.MachineName(m.Name, m.ID)
-		return failed, fault.New(fault.Refused, b.Code, "%s cannot rotate, because it would be locked out after its next boot: %s", name, b.Detail).
+		return failed, fault.New(fault.Refused, b.Code, "cannot rotate the credential of %s: it would be locked out after its next boot: %s", name, b.Detail).
 			WithHint("%s\nthe request stays open, and the machine will rotate once this is fixed", phrase.RemedyOf(*b, name))
 	}
 	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status

@@ -59,7 +59,7 @@ func readUnsent(descriptor uintptr, limit int64) ([]byte, error) {
 	defer f.Close()
 	st, err := f.Stat()
 	if err != nil || !st.Mode().IsRegular() || st.Size() > limit {
-		return nil, fault.Usagef("--%s names a file descriptor that does not hold the unsent input", quick.RejoinFlag)
+		return nil, fault.Usagef("invalid --%s: the file descriptor does not contain the unsent input", quick.RejoinFlag)
 	}
 	unsent := make([]byte, st.Size())
 	if _, err := f.ReadAt(unsent, 0); err != nil {

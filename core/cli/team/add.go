@@ -130,7 +130,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
 	if inviteErr != nil {
-		return fmt.Errorf("%s is in the list, but has no invitation; you can run this command again: %w", opts.Name, inviteErr)
+		return fmt.Errorf("added %s to the member list, but cannot create the invitation; run this command again: %w", opts.Name, inviteErr)
 	}
 	file.explain(c.Call)
 	return syncErr

@@ -28,7 +28,7 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	isLimited := func(key wire.Signer) bool { return key.Kind() != wire.SignerFull }
 	if len(opts.on) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccess) {
 		if opts.Admin {
-			return fault.Usagef("--admin excludes --on, --allow-fetch and --view")
+			return fault.Usagef("cannot use --admin with --on, --allow-fetch or --view")
 		}
 		if err := p.Team().Mode().RequireUpgraded("a key with --on, --allow-fetch or --view"); err != nil {
 			return err
@@ -43,7 +43,7 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	}
 	for _, key := range list.Keys() {
 		if key.Comment == opts.Name && !isLimited(key.Signer) {
-			return fault.Usagef("a limited key cannot log in as %s, who also has a key with all rights", opts.Name).WithSteps(remedy.Fix("give the limited key a name of its own"))
+			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).WithSteps(remedy.Fix("give the limited key a name of its own"))
 		}
 	}
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
@@ -102,12 +102,12 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	if opts.keyFile != "" {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
 		if !found {
-			return nil, fault.Usagef("%s has no key %s whose end --until could move", opts.Name, opts.keyFile).WithSteps(remedy.Look("to list the keys", "team", "status"))
+			return nil, fault.Usagef("cannot change the expiry: user %s has no expiring key %s", opts.Name, opts.keyFile).WithSteps(remedy.Look("to list the keys", "team", "status"))
 		}
 		own = []wire.Signer{key}
 	}
 	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
-		return nil, fault.Usagef("--key is missing, because the keys of %s end at different times", opts.Name).
+		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.Name).
 			WithSteps(
 				remedy.Fix("repeat the command with --key and the fingerprint of one key"),
 				remedy.Look("to list the keys", "team", "status"),
@@ -115,7 +115,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	}
 	keys, err := opts.narrowing.MoveEnd(own, time.Now())
 	if err == nil && len(keys) == 0 {
-		err = fault.Usagef("--key is missing, because %s has no key whose end --until could move", opts.Name)
+		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.Name)
 	}
 	return keys, err
 }

@@ -111,7 +111,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").WithSteps(byAdmin.By("an administrator"))
 	}
 	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
-		return nil, fault.Usagef("the old key belongs to %s, who needs an invitation", r.Member).WithSteps(byAdmin)
+		return nil, fault.Usagef("cannot replace the key: its owner %s needs an invitation", r.Member).WithSteps(byAdmin)
 	}
 	return r, nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // ErrNoText means that the session was started by an agent that cannot make transcripts.
-var ErrNoText = errors.New("the session host makes no transcripts")
+var ErrNoText = errors.New("the session host does not support transcripts")
 
 // Text returns a session's transcript as plain text, and reports whether it goes back to the start of the session.
 func (c *Client) Text(ctx context.Context, id string) (text []byte, isWhole bool, err error) {

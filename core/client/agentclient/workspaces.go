@@ -32,12 +32,12 @@ func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces
 	err := c.call(ctx, http.MethodGet, wire.PathWorkspaces+query, nil, &out)
 	for _, w := range out.Workspaces {
 		if wire.CheckWorkspaceName(w.Name) != nil {
-			return nil, fmt.Errorf("the machine lists a workspace with the invalid name %.64q", w.Name)
+			return nil, fmt.Errorf("invalid workspace name %.64q in the agent's response", w.Name)
 		}
 	}
 	for _, kept := range out.Kept {
 		if !wire.IsKeptName(kept.Name) {
-			return nil, fmt.Errorf("the machine lists a removed workspace with the invalid name %.64q", kept.Name)
+			return nil, fmt.Errorf("invalid name %.64q in the agent's list of removed workspaces", kept.Name)
 		}
 	}
 	return &out, err

@@ -46,7 +46,7 @@ func (c *Client) EachEntry(ctx context.Context, f AuditFilter, each func(e wire.
 	return c.eachEntry(ctx, f, func(_ wire.AuditHead, e *entry) error { return each(e.AuditEntry, e.memory) })
 }
 
-var errPastHead = errors.New("the entry is newer than the head")
+var errPastHead = errors.New("the audit entry is newer than the head of the log")
 
 // EachEntryUpToHead is like EachEntry, but first calls begin() with the current head of the audit log. It
 // skips entries that are appended after that head.

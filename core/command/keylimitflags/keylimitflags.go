@@ -66,7 +66,7 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 			continue
 		}
 		if key.Limits != nil {
-			return nil, fault.Usagef("the line of the key %s has limits, so --allow, --allow-script and --until cannot be used", key.Fingerprint)
+			return nil, fault.Usagef("cannot use --allow, --allow-script or --until: key %s already specifies its own limits", key.Fingerprint)
 		}
 		key.Limits = flags
 	}
@@ -112,7 +112,7 @@ func (n *Narrowing) check(limits *wire.SignerLimits) error {
 	confines := len(limits.Commands)+len(limits.Scripts) > 0
 	switch {
 	case limits.View && (confines || len(limits.Fetch) > 0 || n.ordersOnly):
-		return fault.Usagef("--view excludes all other rights").WithHint("leave it out, because every key of a team can read states")
+		return fault.Usagef("cannot combine --view with other permissions").WithHint("leave it out, because every key of a team can read states")
 	case limits.Files && len(limits.Scripts) == 0:
 		return fault.Usagef("--allow-files needs --allow-script")
 	case len(limits.Releases) > 0 && !confines:

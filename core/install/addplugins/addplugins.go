@@ -203,7 +203,7 @@ func (r Recipe) Signed() (*artifact.Artifact, error) {
 	return r.composer.signed.get(packed.ID, func() (*artifact.Artifact, error) {
 		key, release, err := r.composer.Key()
 		if f := fault.Of(err); f != nil {
-			return nil, fault.New(f.Exit, f.Code, "agent %s must be signed with your key: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
+			return nil, fault.New(f.Exit, f.Code, "agent version %s must be signed with your key: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
 		}
 		defer release()
 		return packed.SignedWith(key)

@@ -289,7 +289,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 	case mux.OpStream, mux.OpToken:
 		a.stream(ctx)
 	case mux.OpCopy:
-		a.answer(mux.Answer{Error: mux.Exit(fault.New(fault.Failure, mux.CodeDeclined, "fleet-host makes no copies for its clients"))})
+		a.answer(mux.Answer{Error: mux.Exit(fault.New(fault.Failure, mux.CodeDeclined, "fleet-host does not copy files for its clients"))})
 	case mux.OpControl:
 		a.control(ctx)
 	case mux.OpRun:

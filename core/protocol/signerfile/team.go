@@ -50,7 +50,7 @@ func (l TeamList) CheckFollows(last TeamRecord) error {
 	for _, key := range l.Keys {
 		returned := l.Number > last.Number && slices.Contains(l.Returned, key.Fingerprint)
 		if slices.Contains(last.Former, key.Fingerprint) && !returned {
-			return fmt.Errorf("%w: its version %d removed the key %s, which this list does not know about", ErrOlderList, last.Number, key.Fingerprint)
+			return fmt.Errorf("%w: its version %d removed key %s, but this list does not record the removal", ErrOlderList, last.Number, key.Fingerprint)
 		}
 	}
 	return nil

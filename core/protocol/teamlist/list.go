@@ -192,7 +192,7 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 		}
 	}
 	if slices.ContainsFunc(slices.Concat(r.Returned, r.Kept), func(f string) bool { return !wire.IsFingerprint(f) }) {
-		return errors.New("the fingerprint of a returned or kept key is malformed")
+		return errors.New("the member list contains a malformed fingerprint for a returned or kept key")
 	}
 	if !hasAdmin {
 		return errors.New("the team would have no administrator")

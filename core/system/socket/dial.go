@@ -23,7 +23,7 @@ func CheckServer(c *net.UnixConn, uids ...int) error {
 		return err
 	}
 	if !slices.Contains(uids, uid) {
-		return fmt.Errorf("uid %d serves the socket %s (expected uid %d): %w", uid, c.RemoteAddr(), uids[0], ErrForeign)
+		return fmt.Errorf("a process with uid %d is listening on socket %s (expected uid %d): %w", uid, c.RemoteAddr(), uids[0], ErrForeign)
 	}
 	return nil
 }

@@ -233,7 +233,7 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
-		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order was created because anyone with the admission file could read the per-machine file from --each").
+		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order was created because anyone with the admission file could read the --each file").
 			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"))
 	}
 	return to, err

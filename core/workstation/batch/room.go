@@ -240,7 +240,7 @@ func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 		return nil
 	}
 	if a.job.ExpiryChosen || !a.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
-		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
+		return fault.Usagef("expiry is too late: orders with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
 			WithSteps(remedy.Fix("signed S3 URLs last at most seven days, and expire with the session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest

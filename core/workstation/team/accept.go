@@ -63,7 +63,7 @@ func Identify(dir, pin string) (teamdir.Origin, error) {
 const CodeUnconfirmed = "team_unconfirmed"
 
 // errChained tells Accept that the team has got a chain, whose state is stored in another file.
-var errChained = errors.New("the team has a chain")
+var errChained = errors.New("the team already uses chained member lists")
 
 // Accept verifies a directory against what this computer has already accepted of the team, and stores the result. "pin" is
 // a pin, a fingerprint, or "". A fingerprint counts only for a team that is new to this computer.

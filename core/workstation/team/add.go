@@ -70,7 +70,7 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 		present, isListed := teamlist.FindKey(listed, key.Fingerprint)
 		switch {
 		case !isFull(key):
-			return nil, fault.Usagef("cannot use --keep-limits because the line for key %s specifies its own limits", key.Fingerprint)
+			return nil, fault.Usagef("cannot use --keep-limits: key %s specifies its own limits", key.Fingerprint)
 		case isListed:
 			key = present.Signer
 		case key.Key == "":

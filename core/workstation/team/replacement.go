@@ -79,7 +79,7 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 	}
 	for _, person := range persons.Persons {
 		if person.Name != grant.Person && hasKey(person, r.New.Fingerprint) {
-			return fault.New(fault.Refused, wire.CodeConflict, "the new key logs in to the plane as %s", person.Name)
+			return fault.New(fault.Refused, wire.CodeConflict, "the new key already belongs to plane user %s", person.Name)
 		}
 		if person.Name != s.Plane.Login().Person() {
 			continue

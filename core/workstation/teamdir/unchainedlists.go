@@ -50,7 +50,7 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 	list := &signedList{List: signed.Value, signer: signed.Signer, digest: digestOf(b.text)}
 	switch {
 	case list.Number != number:
-		return nil, fmt.Errorf("it has the number %d", list.Number)
+		return nil, fmt.Errorf("it has the unexpected number %d", list.Number)
 	case previous == nil && adminWith(&list.List, list.signer) == "":
 		return nil, errors.New("its signer is not one of its administrators")
 	case previous != nil && (list.Previous != previous.digest || list.Team != previous.Team):

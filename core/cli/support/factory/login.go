@@ -105,7 +105,7 @@ func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // perhaps the same, but older invitations do not name their key
 		return nil
 	}
-	return fault.Usagef("%s contains a job's invitation, but the key %s belongs to %s", InviteVariable, fingerprint, holder.Name).
+	return fault.Usagef("cannot use the job invitation in %s: key %s belongs to user %s", InviteVariable, fingerprint, holder.Name).
 		WithSteps(remedy.Fix("set " + KeyVariable + " to the job's key"))
 }
 

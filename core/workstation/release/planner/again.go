@@ -28,14 +28,14 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 	for _, m := range machines {
 		a := pin(r, m, all.Assign(m))
 		if a.Target == nil {
-			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.DisplayName()).WithSteps(remedy.Look("", "release", "ls", r.Name))
+			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "release %s has no good version that targets %s", r.Name, m.DisplayName()).WithSteps(remedy.Look("", "release", "ls", r.Name))
 		}
 		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckAfterGaps(a.Target)); err != nil {
 			return nil, err
 		}
 		state := stateOf(r, m, a)
 		if state.Lost && !newEntries {
-			return nil, fault.New(fault.Refused, history.CodeMissing, "%s has %s, which the depot has lost", m.DisplayName(), phrase.Clean(state.Has.String())).
+			return nil, fault.New(fault.Refused, history.CodeMissing, "machine %s is at version %s, which is missing from the depot", m.DisplayName(), phrase.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again, or roll the machine back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {

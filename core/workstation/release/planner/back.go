@@ -158,7 +158,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 			continue
 		}
 		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
-			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
+			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s", machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
 				WithSteps(remedy.Look("select machines that have the same version; to see them", "release", "ls", r.Name))
 		}
 		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {

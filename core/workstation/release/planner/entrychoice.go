@@ -174,7 +174,7 @@ func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) erro
 	if m == nil || number >= entryOn(r, m) {
 		return nil
 	}
-	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order was created because the machine may have a newer per-machine file for %s than the depot has", r.Name).
+	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order was created: the depot's per-machine file for %s may be older than the machine's copy", r.Name).
 		WithSteps(againWithEach("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
 }
 

@@ -183,7 +183,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 		if back := hintBackFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
-		return fault.Usagef("%s has %s, which the depot has lost; specify which machines to roll back", m.DisplayName(), phrase.Clean(has.String())).
+		return fault.Usagef("%s has version %s, which is missing from the depot; specify which machines to roll back", m.DisplayName(), phrase.Clean(has.String())).
 			WithSteps(first, rollbackStep(r, rollback.From))
 	}
 	return nil
@@ -193,7 +193,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
 	for _, m := range keepersOfLost(r) {
 		if slices.Contains(machines, m) {
-			return fault.New(fault.Refused, history.CodeMissing, "the depot has lost %s, and has no other version for %s", phrase.Clean(m.Installed(r.Name).String()), m.DisplayName()).
+			return fault.New(fault.Refused, history.CodeMissing, "version %s is missing from the depot, and no other version targets %s", phrase.Clean(m.Installed(r.Name).String()), m.DisplayName()).
 				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
 		}
 	}

@@ -143,7 +143,7 @@ func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*hist
 	all := r.Candidates()
 	for _, m := range machines {
 		if target := all.Assign(m).Target; target != nil && target.Mark().Number > v.Number && !v.Selects(m) {
-			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get %s, because %s for %s was published after it", v.Mark(), target.Version, m.DisplayName()).
+			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get version %s: a newer version, %s, targets %s", v.Mark(), target.Version, m.DisplayName()).
 				WithSteps(remedy.Fix("publish " + v.Version + " again for these machines with fleet run --release; fleet release get downloads its files"))
 		}
 	}

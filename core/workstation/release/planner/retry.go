@@ -25,10 +25,10 @@ type RetryOptions struct {
 func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*Delivery, error) {
 	mark := *live.About.Release
 	if mark.Removes() {
-		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
+		return nil, fault.Usagef("cannot retry a batch that removes release %s", mark.Name).WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
 	}
 	if live.About.Repeats() {
-		return nil, fault.Usagef("the machines in this batch already have %s", mark).WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
+		return nil, fault.Usagef("cannot retry this batch: it reapplies version %s to machines that already have it", mark).WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
 	}
 	if err := r.CheckExists(); err != nil {
 		return nil, err
