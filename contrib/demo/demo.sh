@@ -189,7 +189,7 @@ leave_and_return() {
   {
     wait_for "the question" grep -q 'Continue? ' "$dir/terminal"
     printf '\034'
-  } | on_terminal fleet exec box -t --name work -- sh -c "$question" || grep -q 'to return' "$dir/terminal"
+  } | on_terminal fleet exec box -t --name work -- sh -c "$question" || grep -q 'to reattach' "$dir/terminal"
   printf '$ fleet attach box work\n'
   : >"$dir/terminal"
   {
@@ -241,7 +241,7 @@ shell_through_nat() {
     echo 'touch data; rm -i data'
     wait_for "the question" grep -q '? $' "$dir/terminal"
     printf '\034'
-    wait_for "the detach" grep -q 'to return' "$dir/terminal"
+    wait_for "the detach" grep -q 'to reattach' "$dir/terminal"
   } | on_terminal fleet shell kiosk --name work
 
   say "Ctrl-\\ detached in the middle of a question. Find the session, reattach, and answer"

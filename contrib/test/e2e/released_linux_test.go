@@ -126,6 +126,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	now.fails(255, "too old", "shell", "box", "--name", "api")
 	now.must("fleet", "rollback", "box")
 	shell = now.typing("attach", "box", id[:9])
+	shell.shows("id=") // fleet discards keys that are typed before it shows the old output
 	shell.answers("back", "got-back")
 	now.sh(h, "dana", "touch more")
 	if r := now.run("fleet", "attach", "box", running.ID); r.exit != 0 || r.out != "done\n" {

@@ -212,7 +212,7 @@ func (w *world) checkReverseForward(h *lab.Host) {
 		w.t.Errorf("another account got %q from the socket", got)
 	}
 	w.sh(h, "dana", curl+"http://127.0.0.1:7000; true")
-	w.screen(&notes, "none.sock on this computer")
+	w.screen(&notes, "none.sock on this workstation")
 	w.fails(9, "address already in use", "forward", "-R", "web2", "7000:"+port)
 
 	w.must("fleet", "restart", "web1")

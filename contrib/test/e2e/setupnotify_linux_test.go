@@ -37,7 +37,7 @@ func TestSetupTurnsOnNotifications(t *testing.T) {
 printf '%s\n' [Service] LoadCredential=a:/etc/own/credential 'Environment=B=/etc/own/netrc C=/run/own' >/etc/systemd/system/planed.service.d/own.conf
 systemctl daemon-reload; planed backup --server; cp -a /var/backups/fleet-server/latest.backup .
 systemctl stop planed; rm -r /etc/own /etc/fleet-notify`)
-	w.setup(server, 0, "lacks /run/own", "--restore latest.backup --accept-lost-deletions")
+	w.setup(server, 0, "does not include /run/own", "--restore latest.backup --accept-lost-deletions")
 	w.sh(server, "root", `set -e; test -s /etc/own/netrc; test $(stat -c %U:%a /etc/fleet-notify/settings) = root:600
 echo '{"at": "2020-01-01T00:00:00Z"}' >/var/lib/fleet/backup.json; systemctl restart planed`)
 	hear(`"kind":"old_backup"`)

@@ -105,7 +105,7 @@ func (s passwordServers) otherPasswordIsRemembered() {
 	for range 2 {
 		mo.shows("2 ok", "exec", "--all", "--", "true")
 	}
-	if prompts := s.readFile("prompts"); strings.Count(prompts, "it differs") != 1 {
+	if prompts := s.readFile("prompts"); strings.Count(prompts, "it differs")+strings.Count(prompts, "it also differs") != 1 {
 		s.t.Errorf("want one refusal in two commands:\n%s", prompts)
 	}
 	s.sh(s.db, "root", "chage -d 0 mo")

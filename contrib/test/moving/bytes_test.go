@@ -32,7 +32,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 		t.Errorf("the first installation has taken %d bytes", got)
 	}
 	publish("v2", "daily")
-	if said := publish("v3", "--all"); strings.Contains(said, "whole version") {
+	if said := publish("v3", "--all"); strings.Contains(said, "whole version") || strings.Contains(said, "full version") {
 		t.Error(said)
 	}
 	for name := range w.agents {

@@ -58,7 +58,7 @@ func TestAbsentMachineKeepsLostRemoval(t *testing.T) { // R54
 		w.rest()
 		w.switchOff(absent)
 		w.restoreFor(mo)
-		w.exits(0, mo, reopen+" --accept-risk lost-change,absent-machines", "has removed stu")
+		w.exits(0, mo, reopen+" --accept-risk lost-change,absent-machines", "the change removed stu")
 		w.wakeAll()
 		w.rest()
 		keys, err := absent.readableSigners()

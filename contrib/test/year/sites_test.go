@@ -165,7 +165,7 @@ func TestRollbackCanLeaveWindowAfterwards(t *testing.T) { // R53
 		w.rest()
 		const hurry = "fleet release back logger --window any"
 		w.saysNo = true
-		w.exits(fault.Refused, dana, hurry, "--window overrides fleet.window of "+m.name)
+		w.exits(fault.Refused, dana, hurry, "--window overrides fleet.window on "+m.name)
 		w.saysNo = false
 		w.exits(0, dana, hurry)
 		w.exits(fault.Refused, dana, hurry, "already rolled back")
