@@ -365,7 +365,7 @@ func readBody(w http.ResponseWriter, r *http.Request, v any) error {
 // cannot block those of the UNIX socket.
 func (s *Server) LoopbackServer() (*HTTP, error) {
 	if s.Tokens == nil {
-		return nil, errors.New("cannot listen on the loopback port without a set of API tokens")
+		return nil, errors.New("cannot listen on the loopback port: API tokens are not configured")
 	}
 	srv := s.AgentServer()
 	loopback.Configure(srv.Server)

@@ -158,7 +158,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
 	if _, err := wire.PlaneURL(a.URL); err != nil || len(a.URL) > maxURL {
-		return nil, errors.New("the plane's response contains no valid URL at which to use the certificate")
+		return nil, errors.New("the plane's response has no valid mutual TLS URL")
 	}
 	if a.IssuedAt.Before(leaf.NotBefore) || !a.IssuedAt.Before(leaf.NotAfter) {
 		return nil, errors.New("the plane returned a certificate that has expired or is not valid yet")

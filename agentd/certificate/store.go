@@ -233,7 +233,7 @@ func (s *Store) Certified(h *KeyPair, a wire.CertificateAnswer, plane string) (*
 			return n, s.wrote(s.put(i, n))
 		}
 	}
-	return nil, errors.New("the private key for the new certificate is no longer on the disk")
+	return nil, errors.New("the new certificate's private key is missing")
 }
 
 // Promote makes the staged key the current one (step 5 in doc.go).

@@ -122,7 +122,7 @@ func (l *Loop) renewKey(ctx context.Context, client Plane, h *certificate.KeyPai
 	return n != nil && (!usable || n.URL != url), nil
 }
 
-var errNoCertifier = errors.New("the client for this plane cannot request certificates")
+var errNoCertifier = errors.New("this client does not support certificate requests")
 
 // certify requests a certificate for h and stores it.
 func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.KeyPair) error {

@@ -147,9 +147,9 @@ func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.
 	case err != nil:
 		return err
 	case got == nil:
-		return fmt.Errorf("the plane at the new URL serves version %d of the signed statement, not the version being applied", want)
+		return fmt.Errorf("the plane at the new URL has a different signed statement (version %d)", want)
 	case *got != *m:
-		return errors.New("the plane at the new URL serves a different signed statement with the same version")
+		return errors.New("the plane at the new URL has a conflicting signed statement for this version")
 	}
 	return nil
 }

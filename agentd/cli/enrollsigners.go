@@ -94,7 +94,7 @@ func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer,
 	}
 	admitters, _, err := signerfile.Read([]byte(key))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the key of the user who admitted the machine: %w", err)
+		return nil, fmt.Errorf("cannot read the admitting user's key: %w", err)
 	}
 	for _, admitter := range admitters {
 		hasLeft := e.team != nil && slices.Contains(e.team.Former, admitter.Fingerprint)

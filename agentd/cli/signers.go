@@ -114,7 +114,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 	for _, key := range keys {
 		old, _ := signerfile.Find(have, key.Fingerprint)
 		if old.Confined() && !key.Confined() && key.Kind() != wire.SignerFull {
-			return fault.New(fault.Refused, "would_widen", "the key %s is limited, and this would let it run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
+			return fault.New(fault.Refused, "would_widen", "cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
 		}
 	}
 	return nil

@@ -72,7 +72,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	}
 	if lost != nil {
 		if err := s.stage(lost, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot restore a credential that disappeared from the disk: %w", err))
+			return nil, s.wrote(fmt.Errorf("cannot restore the missing credential file: %w", err))
 		}
 		loaded, damaged[next] = s.moveToNext(lost), ""
 		if lost.is(acc) {
@@ -194,7 +194,7 @@ func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error 
 		return err
 	}
 	if c, err := decode(b); err != nil || !c.is(loaded[next]) {
-		return errors.New("the credential file does not contain the new credential after the rename")
+		return errors.New("the credential file has unexpected content after being replaced")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

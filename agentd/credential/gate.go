@@ -272,7 +272,7 @@ func (s *Store) dropNext() error {
 	}
 	defer unlock()
 	if err := errors.Join(s.fs.Remove(gateNextFile), s.fs.SyncDir()); err != nil {
-		return s.wroteGate(fmt.Errorf("cannot remove the gate token that the plane withdrew: %w", err))
+		return s.wroteGate(fmt.Errorf("cannot remove the withdrawn gate token: %w", err))
 	}
 	s.mu.Lock()
 	s.gates.next = nil

@@ -114,7 +114,7 @@ const maxFailures = 6
 
 // These errors reject a signed statement before its URL or roots are tested.
 var (
-	errNoSigners = errors.New("this machine has no signers, so it cannot accept signed statements")
+	errNoSigners = errors.New("cannot accept signed statements: this machine has no signers")
 	errOther     = errors.New("the statement is for another plane")
 	errSignature = errors.New("its signature is malformed")
 	errOlder     = errors.New("the statement is not newer than this machine's configuration")
@@ -154,7 +154,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	case err != nil:
 		return p, err
 	case st.Kind != m.Kind || st.Version != m.Version:
-		return p, errors.New("its kind or version is not the one that was requested")
+		return p, errors.New("the statement does not match the requested kind or version")
 	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.has(st) && !s.missedAtPreviousURL(p, st):
 		return p, errOther
 	case st.Version <= p.Version(st.Kind):

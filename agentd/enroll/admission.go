@@ -29,7 +29,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{Address: r.Address, Signing: r.SigningKey})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot encrypt the machine's encryption key for transfer: %w", err)
+		return nil, fmt.Errorf("cannot encrypt the machine's keys: %w", err)
 	}
 	own := secret.New("fm_")
 	first := credential.Credential{Machine: file.Machine, Generation: 1, Secret: file.Credential}
@@ -79,7 +79,7 @@ func finalRefusal(failure error, file *join.Admission) error {
 		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
 			WithHint("the file's expiry time is %s; run fleet show %s to see its state", file.ExpiresAt.Local().Format(time.DateTime), file.Machine)
 	case r.Status == http.StatusConflict:
-		return fault.New(fault.Refused, "admission_refused", "the plane has another machine record for this installation, so it cannot join as %s", file.Name).
+		return fault.New(fault.Refused, "admission_refused", "cannot join as %s: this installation is already registered as another machine", file.Name).
 			WithHint("delete that record; if this machine is a copy of that one, build the disk image without the agent's data directory")
 	case r.Status == http.StatusBadRequest:
 		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: %w", file.Name, failure)

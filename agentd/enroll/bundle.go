@@ -208,7 +208,7 @@ func (b *Bundle) copy(versions, final string) (err error) {
 	if _, err := os.Lstat(final); err == nil { // the version exists, but its files were altered
 		aside := tmp + ".old"
 		if err := os.Rename(final, aside); err != nil {
-			return fmt.Errorf("cannot replace an installed version whose files were altered: %w", err)
+			return fmt.Errorf("cannot replace the altered installed version: %w", err)
 		}
 		defer rmtree.Remove(aside)
 	}

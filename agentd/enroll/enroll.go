@@ -64,7 +64,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 	if r.Address != (order.Address{}) {
 		sealed, err := code.SealAddress(r.Address)
 		if err != nil {
-			return Approved{}, fmt.Errorf("cannot encrypt the machine's encryption key for transfer: %w", err)
+			return Approved{}, fmt.Errorf("cannot encrypt the machine's key for transfer: %w", err)
 		}
 		request.SealedAddress = sealed
 	}

@@ -50,7 +50,7 @@ func runSurvey(script string, args ...string) (agentpath.Survey, error) {
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("cannot examine the installations of the account: %w", err)
+		return nil, fmt.Errorf("cannot list this account's installations: %w", err)
 	}
 	return agentpath.ParseSurvey(string(out)), nil
 }

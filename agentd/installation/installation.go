@@ -127,7 +127,7 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 // CheckPrivate), or if socket paths inside it would be too long.
 func Prepare(run string) error {
 	if len(run) > agentpath.MaxRuntimeDir {
-		return fmt.Errorf("the path of the runtime directory %s is %d bytes long; the limit is %d", run, len(run), agentpath.MaxRuntimeDir)
+		return fmt.Errorf("runtime directory path %s is too long: %d bytes (limit %d)", run, len(run), agentpath.MaxRuntimeDir)
 	}
 	if err := os.MkdirAll(run, 0o700); err != nil {
 		return fmt.Errorf("cannot create the runtime directory: %w", err)

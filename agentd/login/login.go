@@ -101,7 +101,7 @@ func Check(l *wire.SSHLogin) error {
 	size := 0
 	for _, kv := range l.Env {
 		if strings.IndexByte(string(kv), '=') < 1 || strings.ContainsRune(string(kv), 0) {
-			return errors.New("a variable of the login environment does not have the form K=V")
+			return errors.New("invalid login environment variable: must be K=V")
 		}
 		size += len(kv)
 	}

@@ -284,7 +284,7 @@ func (r *Runner) warn(what string, err error) {
 	}
 }
 
-var errTooMany = fmt.Errorf("the plane sent %d orders in a row that could not be started", maxClaims)
+var errTooMany = fmt.Errorf("%d consecutive orders failed to start", maxClaims)
 
 // exchange sends pending status reports, and then claims orders until no more can start. The reports go first,
 // because the plane would otherwise hand out the unreported orders again.

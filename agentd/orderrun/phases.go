@@ -196,7 +196,7 @@ func (c *conductor) mayBegin(ctx context.Context) bool {
 	case expired:
 		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
 	case c.machine.keyEnded(ctx):
-		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the key that wrote or signed it is no longer valid"))
+		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
 	}
 	return c.result == nil
 }

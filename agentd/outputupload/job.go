@@ -31,7 +31,7 @@ const longestRetry = 5 * time.Minute
 const maxSilences = 2
 
 var (
-	errDeadline = errors.New("the upload did not finish before the order's space at the depot expired")
+	errDeadline = errors.New("upload incomplete: the order's depot storage expired")
 	errRemoved  = errors.New("the session was removed")
 	errPaused   = errors.New("the agent is stopped")
 )

@@ -228,7 +228,7 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 }
 
 // ErrNotJoined means that the plane has ignored RotateRequest.Join.
-var ErrNotJoined = errors.New("the plane does not know that this machine was admitted in advance")
+var ErrNotJoined = errors.New("the plane has no record of this machine's admission")
 
 // Material fetches one version of the gate token or of a signed statement. If the plane currently distributes
 // another version, m is nil and `want` is that version.

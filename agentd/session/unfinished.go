@@ -125,7 +125,7 @@ func (m *Manager) keepGoing(id string) {
 
 var (
 	errNotNow   = errors.New("sessions cannot be resumed right now")
-	errHopeless = errors.New("the process that runs the order keeps exiting, or the session's files are damaged")
+	errHopeless = errors.New("the order's process keeps exiting, or its session files are damaged")
 )
 
 func (m *Manager) continueOnce(id string, continued int) error {

@@ -241,7 +241,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 					c.acknowledge(offset + int64(len(data))) // the command never started, so nobody will read the input
 					continue
 				}
-				return errors.New("the client sent input, but attached without a writer name")
+				return errors.New("cannot accept input: the client attached without a writer name")
 			}
 			c.s.terminal.noteInput(data, c.size)
 			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {

@@ -61,7 +61,7 @@ func (p *fdConn) closeFile() {
 	}
 }
 
-var errNoClient = errors.New("agentd sent no client connection with the frame")
+var errNoClient = errors.New("the frame from agentd is missing the client connection")
 
 // takeOver makes c use the client connection that agentd has handed over, and confirms this to
 // agentd. `read` contains the bytes that agentd has already read from the client.

@@ -111,7 +111,7 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if w.conn != c {
-		return errors.New("input on this connection was rejected because the client opened a newer one")
+		return errors.New("cannot accept input: the client has opened a newer connection")
 	}
 	if offset > w.received {
 		return fmt.Errorf("%w: input starts at offset %d instead of %d", frame.ErrMalformed, offset, w.received)

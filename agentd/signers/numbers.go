@@ -41,7 +41,7 @@ func (n Number) justBefore() Number {
 }
 
 // ErrRemovedSince means that an addition is older than a removal of the same key, or than a change of its rights.
-var ErrRemovedSince = errors.New("the key was removed or its permissions were changed after this change was signed")
+var ErrRemovedSince = errors.New("the key was removed or modified after this change was signed")
 
 // removals holds the number of the latest removal of each key, by fingerprint.
 type removals map[string]Number

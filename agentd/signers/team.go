@@ -158,7 +158,7 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 		}
 	}
 	if !fullRemains {
-		return added, nil, errors.Join(append(failures, errors.New("no key was removed, because no signer with full access would remain"))...)
+		return added, nil, errors.Join(append(failures, errors.New("cannot remove keys: no signer with full access would remain"))...)
 	}
 	if len(unwanted) == 0 {
 		return added, nil, errors.Join(failures...)

@@ -94,7 +94,7 @@ func (s *Server) RehearseRoot(now time.Time) error {
 		}
 	}
 	if next.Try(now, s.Trusted()...) == nil {
-		return errors.New("a machine that trusts only the current root would accept certificates issued under the new root")
+		return errors.New("certificates from the new root unexpectedly verify against the current root")
 	}
 	return nil
 }

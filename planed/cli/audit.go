@@ -105,7 +105,7 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 			return fault.New(fault.Refused, "audit_broken", "%s is not a valid copy of the audit log: %s", file, err)
 		}
 		if copied.Last.Seq+1 < seq {
-			return fault.New(fault.Refused, "audit_not_exported", "the export %s ends at entry %d, so it does not contain all entries before %d; only exported entries can be removed", file, copied.Last.Seq, seq).
+			return fault.New(fault.Refused, "audit_not_exported", "cannot remove unexported entries: export %s ends at entry %d, but must include all entries before %d", file, copied.Last.Seq, seq).
 				WithHint("export the log again, or use a lower --before")
 		}
 		r, err := m.PruneAudit(ctx, copied.First, copied.Last)

@@ -212,7 +212,7 @@ func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error
 		if behind.Count == 0 {
 			return nil
 		}
-		return fault.New(fault.Refused, "machines_behind", "renewing would cut off machines that still use a previous root, and these machines have not confirmed the current one: %s", behind).
+		return fault.New(fault.Refused, "machines_behind", "cannot renew: these machines may still use a previous root certificate and would lose access: %s", behind).
 			WithHint("wait until they are back online, or delete them; if an online machine does not switch, fleet show explains why\n" +
 				"with --force, you must run fleet install again for each machine that still uses a previous root")
 	})

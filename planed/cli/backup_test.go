@@ -60,7 +60,7 @@ func TestRestoreKnowsRootOfBackup(t *testing.T) {
 		"another plane":                       {func(*store.Root) {}, true, "another plane"},
 		"another plane, backup without root":  {func(r *store.Root) { *r = store.Root{} }, true, "another plane"},
 		"the same plane, backup without root": {func(r *store.Root) { *r = store.Root{} }, false, ""},
-		"the saved files are outdated":        {rotatedBy(time.Hour), false, "was replaced"},
+		"the saved files are outdated":        {rotatedBy(time.Hour), false, "is outdated: the backup requires root"},
 		"the root was rotated since":          {rotatedBy(-time.Hour), false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

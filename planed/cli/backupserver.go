@@ -19,7 +19,7 @@ import (
 
 func runServerBackup(ctx context.Context, c *command.Call) error {
 	if dir := givenDataDir(c); dir != "" && dir != setup.PlaneDir {
-		return fault.Usagef("--server can only back up the plane that planed setup created, in %s", setup.PlaneDir)
+		return fault.Usagef("--server requires a plane created by planed setup in %s", setup.PlaneDir)
 	}
 	path, err := setup.Backup(ctx, func(_, format string, args ...any) { c.Notef("planed: %s", fmt.Sprintf(format, args...)) })
 	if err != nil {

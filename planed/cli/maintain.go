@@ -379,7 +379,7 @@ func recoverCommand() *command.Command {
 				alone := opts.lockOthers
 				r, err := m.RecoverOwner(ctx, owner, alone)
 				if err == nil && alone && !r.Alone {
-					return fault.New(fault.Refused, wire.CodeConflict, "the running planed is too old for --lock-others, so nobody was locked").
+					return fault.New(fault.Refused, wire.CodeConflict, "no users were locked: the running planed is too old for --lock-others").
 						WithHint("restart planed, and run this command again")
 				}
 				return c.Show(r, err, func() error {

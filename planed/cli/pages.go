@@ -39,7 +39,7 @@ func (p pagesOptions) apply(o *server.Options) error {
 	}
 	for _, own := range append([]string{o.Plane.URL}, o.Plane.Former...) {
 		if wire.HostOf(own) == host {
-			return fault.Usagef("--pages-url must use a host other than %s, where machines expect the plane's certificate", own)
+			return fault.Usagef("cannot use --pages-tls-cert: --pages-url has the same host as the plane URL %s", own)
 		}
 	}
 	return nil

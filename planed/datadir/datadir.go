@@ -367,7 +367,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	}
 	switch {
 	case ca.Pin(root) != p.CAPin:
-		return nil, fmt.Errorf("the certificate %s is not the root that is pinned in %s", filepath.Join(dir, FileRootCert), FilePlane)
+		return nil, fmt.Errorf("root certificate %s does not match the pin in %s", filepath.Join(dir, FileRootCert), FilePlane)
 	case inter.CheckSignatureFrom(root) != nil:
 		return nil, fmt.Errorf("the certificate %s was not issued by the root %s", filepath.Join(dir, fileIntermediate), FileRootCert)
 	case lost == nil && !owns(key, inter):

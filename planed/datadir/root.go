@@ -87,7 +87,7 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 		return nil, err
 	}
 	if len(a.Cross) >= maxFormer {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many previous roots can still verify the plane (limit %d)", maxFormer).
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many previous root certificates are still valid (limit %d)", maxFormer).
 			WithHint("run planed ca renew to invalidate them; it lists any machines that would be cut off")
 	}
 	key, err := ca.NewKey()

@@ -278,7 +278,7 @@ func (g *Gate) Value() (v wire.CredentialGate, ok bool) {
 func (g *Gate) Erase(keep int64) error {
 	only := Files{primary: g.files().token(keep)}
 	if only.primary == nil {
-		return fmt.Errorf("the plane does not hold version %d of the gate token", keep)
+		return fmt.Errorf("gate token version %d not found on the plane", keep)
 	}
 	if err := g.write(only); err != nil {
 		return err

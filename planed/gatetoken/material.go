@@ -222,7 +222,7 @@ func (m Material) Prove(ctx context.Context, retired int64) error {
 			return err
 		}
 		if refused {
-			return fmt.Errorf("version %d is refused, but should be accepted", good.Version)
+			return fmt.Errorf("gate token version %d was unexpectedly rejected", good.Version)
 		}
 	}
 	refused, err := m.Present(ctx, t.value.Reveal())

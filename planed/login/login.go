@@ -68,7 +68,7 @@ var (
 	ErrKey       = errors.New("the public key cannot be used to log in")
 	ErrSignature = errors.New("the signature is not valid")
 	ErrFull      = errors.New("this key has signed too many logins and changes in a short time")
-	ErrNoTouch   = errors.New("the signature does not come from a security key that was touched")
+	ErrNoTouch   = errors.New("the signature was not confirmed by touching a security key")
 )
 
 // Verifier issues nonces and verifies signatures over them.

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrCloneSuspected refuses a scheduled rotation, which would give the identity to whichever copy checks in first.
-var ErrCloneSuspected = errors.New("two hosts appear to share this machine's identity, so it is excluded from age-based rotation")
+var ErrCloneSuspected = errors.New("cannot rotate the credential by age: two hosts appear to share this machine's identity")
 
 // Wish is a request for a machine to run its probes, upload its log or rotate its credential.
 type Wish struct {

@@ -14,7 +14,7 @@ import (
 // Errors returned when orders are added to a batch.
 var (
 	ErrPacing   = errors.New("a batch with this ID already exists with different values for --canary, --parallel or --max-failed")
-	ErrRound    = errors.New("the batch is not in the preceding round")
+	ErrRound    = errors.New("the requested round does not follow the batch's current round")
 	ErrNotYours = errors.New("only an operator or an owner can add orders to another user's batch")
 	ErrInBatch  = errors.New("the batch already has a different order for this machine")
 )

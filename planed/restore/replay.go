@@ -31,7 +31,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 			c.met, c.at = true, new(wire.Time(e.At))
 			return nil
 		case e.Seq == c.head.Seq:
-			return fmt.Errorf("entry %d differs from the one in the backup: either the log belongs to another plane, or it was truncated before this entry and new entries were appended", e.Seq)
+			return fmt.Errorf("entry %d differs from the one in the backup: the log belongs to another plane, or was truncated and then appended to", e.Seq)
 		case e.Seq < c.head.Seq:
 			return nil
 		}

@@ -261,7 +261,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		if o.isRepeated && r.Replayed.Entries == 0 && e.Actor == actor {
-			return errors.New("it was written by the restored plane, so it is missing the later changes; the earlier file has before-restore in its name")
+			return errors.New("this log was written by the restored plane and is incomplete; use the file with before-restore in its name")
 		}
 		r.Replayed.Entries++
 		if failed = ctx.Err(); failed == nil {

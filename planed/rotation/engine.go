@@ -168,7 +168,7 @@ func (e *Engine) reload(ctx context.Context) error {
 		return err
 	}
 	if len(versions) == 0 {
-		return fmt.Errorf("this host has no version of the %s setting that the plane accepts", e.Kind)
+		return fmt.Errorf("no accepted version of the %s setting found on this host", e.Kind)
 	}
 	e.Log.Info("material read", "kind", e.Kind, "accepted", versions)
 	e.reported = time.Time{}
@@ -298,7 +298,7 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 func (e *Engine) narrow(ctx context.Context, s State) error {
 	if !e.hasProved(s) {
 		if err := e.Material.Prove(ctx, s.Retiring()); err != nil {
-			return fmt.Errorf("cannot prove that version %d is refused: %w", s.Retiring(), err)
+			return fmt.Errorf("cannot verify that retired version %d is rejected: %w", s.Retiring(), err)
 		}
 		e.proved, e.turned = s.Run.StartedAt, s.Run.Back
 	}

@@ -154,7 +154,7 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 	}
 	file, err := datadir.InviteOwner(ctx, st, dir, owner, "local:recover-owner", alone, time.Now())
 	if errors.Is(err, store.ErrLocked) {
-		err = fault.New(fault.Refused, wire.CodeConflict, "the user %s is locked, and an invitation does not unlock them", owner).
+		err = fault.New(fault.Refused, wire.CodeConflict, "cannot create an invitation: user %s is locked", owner).
 			WithHint("invite another owner with --owner NAME; that owner can then run fleet person unlock %s", owner)
 	}
 	if err != nil {

@@ -229,7 +229,7 @@ func (s *Server) sinkFits() error {
 		case audit.Head(e) == last, e.Seq == last.Seq+1 && e.Prev == last.Hash: // second case: the log was pruned exactly up to the last copied entry
 			return nil
 		case e.Seq > last.Seq:
-			return fault.New(fault.Refused, "audit_truncated", "the entries %d to %d of the audit log were removed before they were copied to %s", last.Seq+1, e.Seq-1, s.opts.AuditSink).
+			return fault.New(fault.Refused, "audit_truncated", "audit entries %d to %d were removed before they were copied to %s", last.Seq+1, e.Seq-1, s.opts.AuditSink).
 				WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", s.opts.AuditSink)
 		}
 	}

@@ -73,7 +73,7 @@ func (s *server) checkNginx(ctx context.Context) error {
 		return fault.New(fault.Failure, "nginx_refuses", "nginx rejected the configuration: %w", refusal).WithHint("%s", nginxHint(refusal.Error()))
 	}
 	if !strings.Contains(whole, "$fleet_server") { // the hint has a pattern, which also works while the file is missing
-		return fault.New(fault.Failure, "nginx_refuses", "nginx would not read %s", file).
+		return fault.New(fault.Failure, "nginx_refuses", "the nginx configuration does not include %s", file).
 			WithHint("add this line at the end of /etc/nginx/nginx.conf, and run planed setup again: include %s*;", file)
 	}
 	return nil

@@ -64,7 +64,7 @@ func (s *server) checkURL(ctx context.Context) error {
 	if err != nil || !used {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this host already has the plane %s, which is in use", s.was.plane).
+	return fault.New(fault.Refused, wire.CodeConflict, "this host already has an active plane at %s", s.was.plane).
 		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.was.plane))
 }
 
@@ -86,7 +86,7 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 		return nil, err
 	}
 	if name == "fleet" && account.HomeDir != PlaneDir && s.was.plane == "" {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "the fleet account is used for something else, and would be able to read the plane's keys").
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot give the fleet account access to the plane's keys: the account is used for something else").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
 	}
 	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)

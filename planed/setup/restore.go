@@ -168,7 +168,7 @@ func (r *restoration) checkPresentPlane(ctx context.Context) error {
 		return nil
 	}
 	if used, err := hasPeople(ctx); err != nil || used {
-		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host has another plane, %s, to which a user has already logged in", present.URL).
+		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host already has another active plane at %s", present.URL).
 			WithHint("use another host, or stop planed and depotd, and move these away: %s", command.Quote(serverDirs()...)))
 	}
 	r.unused = true

@@ -77,7 +77,7 @@ func rootOf(st *wire.Statement) (*x509.Certificate, error) {
 	}
 	c, err := x509.ParseCertificate(block.Bytes)
 	if err != nil || !c.IsCA {
-		return nil, errors.New("cannot use the signed statement: its root certificate does not belong to a certificate authority")
+		return nil, errors.New("cannot use the signed statement: its root certificate is not a CA certificate")
 	}
 	return c, nil
 }
@@ -180,7 +180,7 @@ func (t *Trust) Prove(_ context.Context, retired int64) error {
 		return errors.New("the new root is missing")
 	}
 	if err := a.Try(t.Time(), kept); err != nil {
-		return fmt.Errorf("cannot verify certificates when only the new root is trusted: %w", err)
+		return fmt.Errorf("cannot verify certificates against the new root alone: %w", err)
 	}
 	if old := t.find(t.digest(retired)); old != nil && slices.ContainsFunc(a.Trusted(), old.Equal) {
 		return fmt.Errorf("%s is still trusted", ca.Pin(old))

@@ -158,7 +158,7 @@ func made(store States, kind string, version int64) (rotation.Holding, error) {
 		return rotation.Holding{}, err
 	}
 	if !s.Running() || s.Run.To != version {
-		return rotation.Holding{}, fmt.Errorf("no rotation to version %d of the %s is running", version, kind)
+		return rotation.Holding{}, fmt.Errorf("no rotation to version %d of the %s setting is running", version, kind)
 	}
 	_, signing, err := Read(kind, s.Run.ToSigned)
 	if err == nil && signing.Version != version {
@@ -236,7 +236,7 @@ func (u *URL) Prove(ctx context.Context, retired int64) error {
 	if refused, err := u.Present(ctx, hostOf(target)); err != nil {
 		return err
 	} else if refused {
-		return fmt.Errorf("%s is refused, but should be accepted", target)
+		return fmt.Errorf("URL %s was unexpectedly rejected", target)
 	}
 	if p.Signed.IsZero() {
 		return nil // the rotation was aborted before any machine was told the new URL
@@ -295,7 +295,7 @@ func (u *URL) Check(st *wire.Statement) error {
 func (u *URL) Names(st *wire.Statement) error {
 	for _, url := range u.Own() {
 		if !slices.Contains(st.Planes, url) && url != st.URL {
-			return fmt.Errorf("it does not list %s, and some machines may still use that URL", url)
+			return fmt.Errorf("the statement does not list URL %s, which some machines may still use", url)
 		}
 	}
 	return nil

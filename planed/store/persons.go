@@ -32,7 +32,7 @@ var (
 	// ErrKeyRemoved is the error for accepting an invitation with a key that was removed from the invited
 	// person, for example after a theft. Invitations created on the plane's host are exempt, so that an
 	// administrator can restore a key that an attacker removed.
-	ErrKeyRemoved = errors.New("this invitation cannot add this key, because the key was previously removed from the invited user")
+	ErrKeyRemoved = errors.New("cannot add the key with this invitation: the key was previously removed from the user")
 	// ErrSessionEnded is the error for a change whose session or token ended while
 	// the request was running.
 	ErrSessionEnded = errors.New("the login session is no longer valid")

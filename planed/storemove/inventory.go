@@ -71,7 +71,7 @@ func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) 
 	for _, table := range tables {
 		c := Count{string(table), v.counts[table], got.counts[table]}
 		if !bytes.Equal(v.sums[table].Sum(nil), got.sums[table].Sum(nil)) {
-			return fmt.Errorf("the copy of the table %s differs from its source (the source has %d records, and the copy has %d)", table, c.Source, c.Target)
+			return fmt.Errorf("table %s was not copied correctly (%d records in the source, %d in the copy)", table, c.Source, c.Target)
 		}
 		r.Tables = append(r.Tables, c)
 	}

@@ -239,7 +239,7 @@ func (s transportHostServer) Lost(ctx context.Context, r *transportv1.LostReques
 // nothing, and all other methods return an error.
 type NoTransportHost struct{}
 
-var errNoTransportHost = errors.New("the program that started the plugin provides no SSH configuration, host keys or ssh-agent")
+var errNoTransportHost = errors.New("the plugin host does not provide SSH configuration, host keys or an ssh-agent")
 
 // Resolve returns an error.
 func (NoTransportHost) Resolve(context.Context, string) (Resolved, error) {

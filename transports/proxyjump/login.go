@@ -123,7 +123,7 @@ func (s *signer) keys(ctx context.Context, binding []byte) ([]ssh.Signer, error)
 	}
 	var d net.Dialer
 	if s.conn, err = d.DialContext(ctx, "unix", path); err != nil {
-		return nil, fmt.Errorf("cannot connect to the ssh-agent that fleet provides for this login: %w", err)
+		return nil, fmt.Errorf("cannot connect to fleet's ssh-agent: %w", err)
 	}
 	client := agent.NewClient(s.conn)
 	client.Extension(sshlogin.BindExtension, binding) // ignore a refusal: only keys from ssh-add -h need the binding

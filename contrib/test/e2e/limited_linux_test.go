@@ -20,7 +20,7 @@ func TestLimitedKeyDoesOneThing(t *testing.T) { // R37
 	w.install(h, "dana", "box")
 	w.must("fleet", "signers", "add", "box", "--key", key+".pub")
 	w.must("fleet", "signers", "add", "box", "--key", key+".pub", "--allow", "echo 'one thing'", "--until", "2099-01-01T00:00:00Z")
-	w.fails(9, "would let it run any command", "signers", "add", "box", "--key", key+".pub", "--until", "2099-06-01")
+	w.fails(9, "permission to run any command", "signers", "add", "box", "--key", key+".pub", "--until", "2099-06-01")
 	w.listsSigners("only echo 'one thing', until " + time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC).Local().Format(time.DateTime))
 	w.listsSigners("limited orders", "--reported")
 	if out := w.must("fleet", "run", "box", "--sign-key", key, "--", "echo", "one thing"); out != "one thing\n" {

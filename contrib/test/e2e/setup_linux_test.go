@@ -142,7 +142,7 @@ for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -
 	laptop.shows("tea 3", "order", "output", "prices")
 
 	w.setup(server, 0, "none, because a user has already logged in", url)
-	w.setup(server, 9, "which is in use", url+":8443")
+	w.setup(server, 9, "already has an active plane", url+":8443")
 }
 
 func TestSetupAndLoginOnBadDay(t *testing.T) {

@@ -37,7 +37,7 @@ type note struct {
 
 var (
 	errNeedsLock = errors.New("the operation needs the ledger lock")
-	errAgain     = errors.New("the group must run again")
+	errAgain     = errors.New("the transaction group must be retried")
 )
 
 func (b backend) View(ctx context.Context, f func(ledger.Reader) error) error {

@@ -57,9 +57,9 @@ func extractDSN(file []byte) (secret.Text, error) {
 	case wrappedDSN.MatchString(text):
 		return secret.Text{}, errors.New("the file must contain only the connection string, without quotes or a variable name")
 	case missingValue.MatchString(text):
-		return secret.Text{}, errors.New("in the connection string, the setting that precedes password= has no value")
+		return secret.Text{}, errors.New("invalid connection string: the setting before password= has no value")
 	case hasMisplacedPassword(text):
-		return secret.Text{}, errors.New("in the connection string, password= follows the wrong separator; separate settings with spaces, or in a URL with ? and &")
+		return secret.Text{}, errors.New("invalid connection string: wrong separator before password=; separate settings with spaces, or in a URL with ? and &")
 	}
 	return secret.Of(text), nil
 }
@@ -91,7 +91,7 @@ func hasMisplacedPassword(dsn string) bool {
 func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 	c, err := pgxpool.ParseConfig(dsn.Reveal())
 	if missing, ok := errors.AsType[*fs.PathError](err); ok {
-		return nil, fmt.Errorf("the connection string refers to a file that cannot be read: %w", missing)
+		return nil, fmt.Errorf("cannot read a file named in the connection string: %w", missing)
 	}
 	if err != nil && strings.Contains(err.Error(), "sslmode is invalid") {
 		return nil, errors.New("sslmode must be verify-full, verify-ca, require, prefer, allow or disable")

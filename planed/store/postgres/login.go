@@ -21,7 +21,7 @@ func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
 	next := &c.ConnConfig.Config
 	trial := s.pool.Config().ConnConfig
 	if !sameDatabase(&trial.Config, next) {
-		return errors.New("the connection string now points to another server or database, which requires a restart")
+		return errors.New("switching to another server or database requires a restart")
 	}
 	copyLogin(&trial.Config, next)
 	ctx, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))

@@ -76,7 +76,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 			return err
 		}
 		if !reflect.DeepEqual(a, b) {
-			return errors.New("the same facts and spec gave different files")
+			return errors.New("Render returned different files for the same facts and spec")
 		}
 		return renderedWell(a, env.Spec)
 	})
@@ -117,7 +117,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	s.check("an unreachable machine has an unknown status", func(ctx context.Context) error {
 		st, err := m.Status(ctx, unreachable{env.Facts}, env.Spec)
 		if err == nil && st.State != sdk.StateUnknown {
-			return fmt.Errorf("the status of an unreachable machine's service is %q", st.State)
+			return fmt.Errorf("Status returned state %q for an unreachable machine", st.State)
 		}
 		return nil
 	})
@@ -287,7 +287,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		}
 		st, err := is(ctx, sdk.StateRunning)
 		if err == nil && st.PID != pid {
-			return fmt.Errorf("starting the running service replaced its process %d with process %d", pid, st.PID)
+			return fmt.Errorf("Start restarted a running service (process ID changed from %d to %d)", pid, st.PID)
 		}
 		return err
 	})
@@ -358,7 +358,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if st, err := is(ctx, sdk.StateStopped); err != nil {
 			return err
 		} else if st.PID != 0 {
-			return fmt.Errorf("process %d runs although the latch exists", st.PID)
+			return fmt.Errorf("the service started (process %d) even though the latch file exists", st.PID)
 		}
 		if err := env.SetLatch(false); err != nil {
 			return err

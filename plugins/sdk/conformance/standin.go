@@ -62,7 +62,7 @@ func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 			return nil
 		}
 		if !pause(ctx) {
-			return errors.New("the status is running, but the service has not run Spec.Argv")
+			return errors.New("the service is reported as running, but Spec.Argv was not executed")
 		}
 	}
 }

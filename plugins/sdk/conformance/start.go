@@ -56,7 +56,7 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 			}
 		}
 		if !h.has(program) || !h.has(argument) {
-			return errors.New("neither the rendered files nor the commands of Reload, Enable and Start contain all of Spec.Argv")
+			return errors.New("Spec.Argv not found in full in the rendered files or the Reload, Enable and Start commands")
 		}
 		return nil
 	})

@@ -66,7 +66,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		}()
 		back := make([]byte, len(big))
 		if _, err := io.ReadFull(c, back); err != nil {
-			return fmt.Errorf("cannot read the sent data back: %w", err)
+			return fmt.Errorf("cannot read the echo server's response: %w", err)
 		}
 		if err := <-wrote; err != nil {
 			return err
@@ -281,7 +281,7 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 		within, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		if said := env.Hops.Heard(within); !strings.Contains(said, "conformance-word") {
-			return fmt.Errorf("the transport reported %q, which does not contain the output of the program", said)
+			return fmt.Errorf("the transport's message %q is missing the program's output", said)
 		}
 		if !strings.Contains(err.Error(), "9") {
 			return fmt.Errorf("the error %q does not contain the exit code 9", err)
