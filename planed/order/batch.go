@@ -55,11 +55,11 @@ type Batch struct {
 	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
 
 	// The next five fields are kept only for a paced batch. The counts begin at 0 in each round.
-	Flight    []Place `json:"flight,omitempty"`
-	Holds     []Hold  `json:"holds,omitempty"`
-	Succeeded int     `json:"succeeded,omitempty"`
-	Failed    int     `json:"failed,omitempty"`
-	Slow      bool    `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
+	ClaimedOrders []Place `json:"flight,omitempty"`
+	Holds         []Hold  `json:"holds,omitempty"`
+	Succeeded     int     `json:"succeeded,omitempty"`
+	Failed        int     `json:"failed,omitempty"`
+	Slow          bool    `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
 
 	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
 	// The next six fields are kept only for a release. The first three repeat those of the batch's wire.BatchAbout.
@@ -81,8 +81,8 @@ type Place struct {
 	// SilentAt is when the plane found the machine silent, or 0. It is stored because a restart of the plane makes
 	// Order.Silent false for a while, and that must not let a paused batch go on.
 	SilentAt int64 `json:"silent_at,omitempty"`
-	// Excused means that the machine was silent when the round began. Neither its silence nor its result counts.
-	Excused bool `json:"excused,omitempty"`
+	// SilentBeforeRound means that the machine was silent when the round began. Neither its silence nor its result counts.
+	SilentBeforeRound bool `json:"excused,omitempty"`
 }
 
 // Result describes a batch whose orders have all ended, so that a list of batches need not read the orders.
@@ -113,11 +113,11 @@ func (b *Batch) SeesAll(by machine.By) bool { return by.ManagesAll() || b.Submit
 // Small reports whether the batch's machines are invited to ask again soon.
 func (b *Batch) Small() bool { return b.Size <= SmallBatch }
 
-// Lively reports whether a place is likely to become free within QuickStep, so that waiting machines should keep asking.
+// FreesPlaceSoon reports whether a place is likely to become free within QuickStep, so that waiting machines should keep asking.
 // Otherwise their checks tell them of a free place, and waiting costs them nothing (R45).
-func (b *Batch) Lively(now time.Time) bool {
+func (b *Batch) FreesPlaceSoon(now time.Time) bool {
 	last := b.SubmittedAt
-	for _, p := range b.Flight {
+	for _, p := range b.ClaimedOrders {
 		last = Later(last, time.UnixMilli(p.Heard))
 	}
 	for _, h := range b.Holds {
@@ -163,8 +163,8 @@ func (b *Batch) beginRound(round int) {
 	b.ClosedAt = time.Time{}
 	b.Succeeded, b.Failed = 0, 0
 	b.Slow = false
-	for i, p := range b.Flight {
-		b.Flight[i].Excused = p.Excused || p.SilentAt != 0
+	for i, p := range b.ClaimedOrders {
+		b.ClaimedOrders[i].SilentBeforeRound = p.SilentBeforeRound || p.SilentAt != 0
 	}
 	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.SilentAt != 0 })
 	for i := range b.Holds {
@@ -183,7 +183,7 @@ func (b *Batch) paces() bool {
 }
 
 func (b *Batch) place(number uint64) int {
-	return slices.IndexFunc(b.Flight, func(p Place) bool { return p.Number == number })
+	return slices.IndexFunc(b.ClaimedOrders, func(p Place) bool { return p.Number == number })
 }
 
 // Note must be called once after each change of an order's state or owner. It updates o.Terms.Open.
@@ -203,13 +203,13 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	i := b.place(o.Number)
 	if o.WithMachine() {
 		if i < 0 && b.paces() {
-			b.Flight = append(b.Flight, Place{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
+			b.ClaimedOrders = append(b.ClaimedOrders, Place{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
 		}
 		return nil
 	}
-	excused := i >= 0 && b.Flight[i].Excused
+	silentBeforeRound := i >= 0 && b.ClaimedOrders[i].SilentBeforeRound
 	b.free(o.Number)
-	if excused || !b.paces() {
+	if silentBeforeRound || !b.paces() {
 		return nil
 	}
 	failed := b.Failed
@@ -235,7 +235,7 @@ func (b *Batch) Forget(number uint64, terms Terms, current bool) {
 
 // free frees the place of an order without counting a result.
 func (b *Batch) free(number uint64) {
-	b.Flight = slices.DeleteFunc(b.Flight, func(p Place) bool { return p.Number == number })
+	b.ClaimedOrders = slices.DeleteFunc(b.ClaimedOrders, func(p Place) bool { return p.Number == number })
 	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.Number == number })
 }
 
@@ -248,7 +248,7 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 		return nil
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
 		return nil
-	case o.State == wire.OrderRefused && (o.Code == wire.OrderEntryOlder || o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced || o.Code == wire.OrderReleaseOlder):
+	case o.refusedAsObsolete():
 		return nil // the machine has done what the plane does when it expires or cancels an order
 	}
 	return b.countFailure(now)
@@ -294,7 +294,7 @@ func (b *Batch) Withdraw(o *Order, now time.Time) []audit.Event {
 // Overdue returns the orders whose machines are silent unless they have renewed their claims. Listen needs the renewals
 // of only these orders.
 func (b *Batch) Overdue(now time.Time) (numbers []uint64) {
-	for _, p := range b.Flight {
+	for _, p := range b.ClaimedOrders {
 		if p.overdue(now) {
 			numbers = append(numbers, p.Number)
 		}
@@ -308,8 +308,8 @@ func (p Place) overdue(now time.Time) bool {
 
 // Listen updates which machines are silent, and reports whether that has changed. "opened" is as in Order.Silent.
 func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.Time) (changed bool) {
-	for i := range b.Flight {
-		p := &b.Flight[i]
+	for i := range b.ClaimedOrders {
+		p := &b.ClaimedOrders[i]
 		if !p.overdue(now) {
 			continue
 		}
@@ -329,7 +329,7 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 // Silent reports whether Listen or Observe has found the machine of this order silent.
 func (b *Batch) Silent(number uint64) bool {
 	i := b.place(number)
-	return i >= 0 && b.Flight[i].SilentAt != 0 ||
+	return i >= 0 && b.ClaimedOrders[i].SilentAt != 0 ||
 		slices.ContainsFunc(b.Holds, func(h Hold) bool { return h.Number == number && h.SilentAt != 0 })
 }
 
@@ -337,11 +337,11 @@ func (b *Batch) Silent(number uint64) bool {
 // Closed.
 func (b *Batch) Gate() string {
 	var occupied, silent int
-	for _, p := range b.Flight {
+	for _, p := range b.ClaimedOrders {
 		switch {
 		case p.SilentAt == 0:
 			occupied++
-		case !p.Excused:
+		case !p.SilentBeforeRound:
 			silent++
 		}
 	}

@@ -20,8 +20,8 @@
 // # Invariants of a batch
 //
 //   - A waiting order is handed out only if its batch is not closed and Batch.Gate is empty. The same transaction adds
-//     the order to Batch.Flight, so two claims cannot take one place.
-//   - An order leaves Batch.Flight only when its record says that the machine does not have it. Its result is counted
+//     the order to Batch.ClaimedOrders, so two claims cannot take one place.
+//   - An order leaves Batch.ClaimedOrders only when its record says that the machine does not have it. Its result is counted
 //     in the same step, and therefore once.
 //   - Silence frees a place and can pause a batch, but never closes it. A machine that reports again has its place
 //     back, so more orders than Pacing.Parallel can run for a while. No order is handed out during that time.
@@ -50,7 +50,7 @@
 //   - It never hands out an order with Terms.NeedsBatches. The stored RetryAt makes it skip the order. If a machine
 //     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
 //     another table. At worst, it then cancels the order.
-//   - A store compares Batch.Flight with the orders' records before it asks Batch.Gate. A result that only such a planed
+//   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.Gate. A result that only such a planed
 //     has seen therefore counts before the next order is handed out.
 //
 // # Beside a planed without holds
@@ -60,7 +60,7 @@
 //
 // # Asking for a place
 //
-// While a batch is lively (see Batch.Lively), a machine that waits for a place asks again when the plane tells it to. Every
+// While Batch.FreesPlaceSoon is true, a machine that waits for a place asks again when the plane tells it to. Every
 // two seconds, as many machines ask as the batch has places, but at least 10 and at most 100 for each replica. A free
 // place is therefore soon taken, however large the batch is.
 //

@@ -52,7 +52,7 @@ func nextInLine(queue []Entry, c Claim, now time.Time) *Entry {
 	for i := range queue {
 		e := &queue[i]
 		paced := e.Gate == wire.OrderWaitsCanary || e.Gate == wire.OrderWaitsPlace
-		if paced && e.Lively && e.ready(c, now) && !behind(queue, e, now) {
+		if paced && e.FreesPlaceSoon && e.ready(c, now) && !behind(queue, e, now) {
 			return e
 		}
 	}

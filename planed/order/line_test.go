@@ -41,7 +41,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 				lines.Leave(&Order{Number: b.number})
 				return true
 			}
-			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsPlace, Lively: true, Seats: seats, ExpiresAt: now.Add(time.Hour)}}
+			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsPlace, FreesPlaceSoon: true, Seats: seats, ExpiresAt: now.Add(time.Hour)}}
 			b.ask = took + lines.Join(queue, Claim{}, now.Add(took))
 			return false
 		})
@@ -75,7 +75,7 @@ func TestLineLeavesNoPlaceIdleAtBoundedCost(t *testing.T) {
 func TestLineForgetsMachinesThatStopAsking(t *testing.T) {
 	var lines Lines
 	join := func(number uint64, gate string, at time.Time) time.Duration {
-		return lines.Join([]Entry{{Number: number, Gate: gate, Lively: true, Seats: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
+		return lines.Join([]Entry{{Number: number, Gate: gate, FreesPlaceSoon: true, Seats: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
 	}
 	for number := range uint64(lineDepth * SmallBatch) {
 		if wait := join(number, wire.OrderWaitsPlace, now); wait >= time.Minute {

@@ -67,7 +67,8 @@ func (e *Entry) beforeItsTime(now time.Time) bool {
 
 // ready reports whether the order waits, and only its batch or other orders can hold it back.
 func (e *Entry) ready(c Claim, now time.Time) bool {
-	return !e.Claimed && !e.early(now) && !e.superseded() && !now.Before(e.RetryAt) && !c.Refuses(e)
+	due := !e.early(now) && !now.Before(e.RetryAt)
+	return !e.Claimed && due && !e.superseded() && !c.Refuses(e)
 }
 
 // inLine reports whether other orders can have to wait for this one.
@@ -93,44 +94,79 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order whose time has not come holds none back, except as in keepFirstSequence. Neither does one
 //     that waits for a later version (see Arrange).
 func Next(queue []Entry, c Claim, now time.Time) int {
-	busy := map[Digest]bool{}
-	for _, d := range c.Busy {
-		busy[d] = true
-	}
-	idle := c.Idle
-	var excluded, turnTaken bool
-	for i := range queue {
-		e := &queue[i]
-		turnTaken = turnTaken || e.Claimed && e.inLine(now)
-		if !e.Claimed || c.Lacks(e) || e.Terms.Meeting {
-			continue
-		}
-		idle = false
-		excluded = excluded || e.Alone
-		if e.inLine(now) {
-			busy[e.WorkspaceDigest] = true
-		}
-	}
-	for _, again := range []bool{true, false} {
+	used := occupancyOf(queue, c, now)
+	for _, resend := range []bool{true, false} {
 		for i := range queue {
 			e := &queue[i]
-			if e.Claimed != again || again && !c.Lacks(e) || e.Expired(now) || e.early(now) {
+			isCandidate := !e.Claimed
+			if resend {
+				isCandidate = c.Lacks(e)
+			}
+			if !isCandidate || e.Expired(now) || e.early(now) {
 				continue
 			}
-			mustWait := c.Refuses(e) || !c.soon && now.Before(e.RetryAt) || !again && e.Gate != ""
-			behind := excluded || e.Alone && !idle || e.WorkspaceDigest != Digest{} && busy[e.WorkspaceDigest] ||
-				!again && e.Terms.InTurn && turnTaken
-			if !mustWait && (!behind || e.Terms.Repair) {
+			if !e.isDelayed(c, now) && !used.blocks(e) {
 				return i
 			}
 			yieldsTurn := c.Refuses(e) && wire.IsVendorCode(c.Holds)
 			if e.inLine(now) && !yieldsTurn {
-				busy[e.WorkspaceDigest] = true
-				turnTaken = true
+				used.workspaces[e.WorkspaceDigest] = true
+				used.turn = true
 			}
 		}
 	}
 	return -1
+}
+
+// isDelayed reports whether a blocker, a retry delay or the batch's pacing keeps the order from starting.
+func (e *Entry) isDelayed(c Claim, now time.Time) bool {
+	awaitsRetry := !c.soon && now.Before(e.RetryAt)
+	awaitsBatch := !e.Claimed && e.Gate != ""
+	return c.Refuses(e) || awaitsRetry || awaitsBatch
+}
+
+// occupancy is what a machine's sessions and earlier orders are using.
+type occupancy struct {
+	workspaces map[Digest]bool
+	active     bool // a session or an order is running
+	exclusive  bool // an order that must run alone is running
+	turn       bool // an order that runs in turn must wait
+}
+
+// occupancyOf accounts for the machine's sessions and claimed orders.
+func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
+	used := occupancy{workspaces: map[Digest]bool{}, active: !c.Idle}
+	for _, d := range c.Busy {
+		used.workspaces[d] = true
+	}
+	for i := range queue {
+		e := &queue[i]
+		if e.Claimed && e.inLine(now) {
+			used.turn = true
+		}
+		if !e.Claimed || c.Lacks(e) || e.Terms.Meeting {
+			continue
+		}
+		used.active = true
+		used.exclusive = used.exclusive || e.Alone
+		if e.inLine(now) {
+			used.workspaces[e.WorkspaceDigest] = true
+		}
+	}
+	return used
+}
+
+// blocks reports whether the order must wait for other work.
+func (used occupancy) blocks(e *Entry) bool {
+	switch {
+	case e.Terms.Repair:
+		return false
+	case used.exclusive, e.Alone && used.active:
+		return true
+	case e.WorkspaceDigest != Digest{} && used.workspaces[e.WorkspaceDigest]:
+		return true
+	}
+	return !e.Claimed && e.Terms.InTurn && used.turn
 }
 
 // Waiting reports whether the machine's checks must look at its queue, because it may have an order to announce. Waiting
@@ -183,12 +219,12 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	return wait
 }
 
-// Invites reports whether the machine should ask again after Soon, because an order of a small, lively batch waits only
+// Invites reports whether the machine should ask again after Soon, because an order of a small, fast batch waits only
 // for its pacing or for its turn.
 func Invites(queue []Entry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]
-		if !e.Small || !e.Lively || !e.ready(c, now) {
+		if !e.Small || !e.FreesPlaceSoon || !e.ready(c, now) {
 			continue
 		}
 		if e.Gate != "" || e.Terms.InTurn && behind(queue, e, now) {

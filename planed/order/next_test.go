@@ -22,7 +22,7 @@ func ruledQueue(list string) []Entry {
 			e.Terms.Kind = wire.KindUpdate
 		}
 		e.Small = slices.Contains(words, "small")
-		e.Lively = !slices.Contains(words, "slow")
+		e.FreesPlaceSoon = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
 			e.Terms.NotBefore = now.Add(time.Minute)
 		}

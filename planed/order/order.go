@@ -3,6 +3,7 @@ package order
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -135,7 +136,9 @@ func (o *Order) StateAt(now time.Time) string {
 // a connection, and a person who uses it sees how it ends.
 func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
-	return wire.OrderEnded(state) && state != wire.OrderCancelled && (o.Exit == nil || *o.Exit != 0) && !o.Terms.Meeting
+	finished := wire.OrderEnded(state) && state != wire.OrderCancelled
+	exitedZero := o.Exit != nil && *o.Exit == 0
+	return finished && !exitedZero && !o.Terms.Meeting
 }
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease, or
@@ -391,4 +394,10 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		v.ClaimedAt = wire.TimeOf(o.ClaimedAt)
 	}
 	return v
+}
+
+// refusedAsObsolete reports whether the machine refused the order because it was expired or superseded.
+func (o *Order) refusedAsObsolete() bool {
+	obsolete := []string{wire.OrderEntryOlder, wire.OrderExpiredCode, wire.OrderReplaced, wire.OrderReleaseOlder}
+	return o.State == wire.OrderRefused && slices.Contains(obsolete, o.Code)
 }

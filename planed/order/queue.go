@@ -28,14 +28,14 @@ type Entry struct {
 	Hidden          bool // the stored entry makes a planed without batches skip the order
 
 	// The remaining fields are not encoded. The store sets them from the order's terms and from its batch.
-	Terms     Terms
-	Gate      string // see Batch.Gate
-	Closed    bool   // the batch is closed
-	Small     bool   // see Batch.Small
-	Lively    bool   // see Batch.Lively
-	Seats     int    // see Batch.Seats
-	Merit     Merit  // see Batch.Merit
-	Unhealthy bool   // the order HeedsHealth, and its version fails on each machine that has it
+	Terms          Terms
+	Gate           string // see Batch.Gate
+	Closed         bool   // the batch is closed
+	Small          bool   // see Batch.Small
+	FreesPlaceSoon bool   // see Batch.FreesPlaceSoon
+	Seats          int    // see Batch.Seats
+	Merit          Merit  // see Batch.Merit
+	Unhealthy      bool   // the order HeedsHealth, and its version fails on each machine that has it
 	// Arrange sets the last three fields.
 	AwaitsEarlier bool   // see keepFirstSequence
 	Replaced      bool   // the order must be cancelled for a later version
@@ -161,7 +161,9 @@ func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entr
 	var allBytes, ownBytes int64
 	for _, q := range queue {
 		mine := q.Submitter == o.Submitter
-		if !q.Claimed && e.Replaces != (Digest{}) && q.Replaces == e.Replaces && (mine || by.ManagesAll() || by.Owns(o.Owner)) {
+		sameKey := e.Replaces != (Digest{}) && q.Replaces == e.Replaces
+		mayCancel := mine || by.ManagesAll() || by.Owns(o.Owner)
+		if !q.Claimed && sameKey && mayCancel {
 			replaced = append(replaced, q)
 			usage.Plane -= q.Size
 			if mine {

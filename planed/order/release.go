@@ -92,7 +92,9 @@ func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 // Judge takes note that a batch of the release has become good, or has ceased to be.
 func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
-	if r.Managed && !b.Managed || number < r.Since || !good && about.CatchesUp || about.Repeats() {
+	lacksRight := r.Managed && !b.Managed
+	provesNothing := about.Repeats() || (!good && about.CatchesUp)
+	if lacksRight || number < r.Since || provesNothing {
 		return
 	}
 	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
@@ -201,7 +203,7 @@ func (b *Batch) Merit() Merit {
 		return Unproven
 	case b.CatchesUp, b.Worked && !b.inCanaries():
 		return Good
-	case len(b.Flight)+len(b.Holds) > 0:
+	case len(b.ClaimedOrders)+len(b.Holds) > 0:
 		return OnTrial
 	}
 	return Unproven
@@ -250,7 +252,10 @@ func Arrange(queue []Entry, now time.Time) {
 func keepFirstSequence(queue []Entry, now time.Time) {
 	var delayed []*Entry
 	for i := range queue {
-		if e := &queue[i]; e.installsFirst() && (e.Unhealthy || e.beforeItsTime(now)) && !e.Expired(now) && !e.Closed && !e.superseded() {
+		e := &queue[i]
+		isDelayed := e.Unhealthy || e.beforeItsTime(now)
+		canStillRun := !e.Expired(now) && !e.Closed && !e.superseded()
+		if e.installsFirst() && isDelayed && canStillRun {
 			delayed = append(delayed, e)
 		}
 	}

@@ -45,7 +45,8 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 	}
 	// An agent without batches does not say that it is being uninstalled, so that canary would never count.
 	watched := slices.Contains(r.Told.Answers, wire.FeatureBatches)
-	if watched && b != nil && b.inCanaries() && o.Succeeded() && gap > 0 {
+	isCanary := b != nil && b.inCanaries()
+	if watched && isCanary && o.Succeeded() && gap > 0 {
 		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(gap))
 	}
 }

@@ -80,7 +80,8 @@ func (e *Entry) precedes(own *Entry, now time.Time) bool {
 	}
 	sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
 	before := e.inLine(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
-	return sameLine && before || e.Claimed && (e.Alone || own.Alone)
+	excludes := e.Claimed && (e.Alone || own.Alone)
+	return (sameLine && before) || excludes
 }
 
 // Explain sets o.Waits for a waiting order in this queue.

@@ -137,7 +137,7 @@ func (b *book) review(batch *order.Batch, now time.Time) error {
 	b.reviewed[batch.Number] = true
 	b.now = order.Later(b.now, now)
 	var numbers []uint64
-	for _, p := range batch.Flight {
+	for _, p := range batch.ClaimedOrders {
 		numbers = append(numbers, p.Number)
 	}
 	b.PrefetchKeys(Orders, numberKeys(numbers))
@@ -215,7 +215,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			}
 		}
 		e.Small = batch.Small()
-		e.Lively = batch.Lively(now)
+		e.FreesPlaceSoon = batch.FreesPlaceSoon(now)
 		e.Merit = batch.Merit()
 		e.Seats = batch.Seats()
 		e.Closed = batch.Closed != ""
