@@ -89,7 +89,9 @@ func (r *Release) Needed(good int) []*Revision {
 		// A computer that knows more machines may be able to prove it.
 		mayBeGood := v.State == Undecided || v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.ProofsNeeded()
 		mayBeTried := v.Content == nil && !rings[string(v.Scope)]
-		if mayBeTried || len(names) < good && (mayBeGood || IsGood(v) && !names[v.Version]) {
+		isNewGoodName := IsGood(v) && !names[v.Version]
+		fitsQuota := len(names) < good && (mayBeGood || isNewGoodName)
+		if mayBeTried || fitsQuota {
 			kept[v] = true
 		}
 		rings[string(v.Scope)] = true
@@ -133,7 +135,8 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	oldestOfRing := oldest
 	rings := map[string]bool{}
 	for _, v := range r.Versions() { // a set serves its ring until a later --each for the same ring is good
-		if IsGood(v) && v.Entries != 0 && (v.Entries == v.Number || !v.Rings) && !rings[r.ringKey(v)] {
+		bringsSet := v.Entries != 0 && (v.Entries == v.Number || !v.Rings)
+		if IsGood(v) && bringsSet && !rings[r.ringKey(v)] {
 			rings[r.ringKey(v)] = true
 			sets[v.Entries] = true
 			oldestOfRing = min(oldestOfRing, v.Entries)
@@ -155,7 +158,9 @@ func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision)
 	for i, v := range r.Revisions {
 		takesBack := slices.Contains(withFiles, r.Revision(v.TakesBack))
 		namesSet := sets[v.Number] || !v.Rings && sets[v.Entries]
-		if i < KeptRevisions || slices.Contains(withFiles, v) || namesSet || len(v.Lost) > 0 || numbers[v.Number] || takesBack {
+		isReferenced := namesSet || takesBack || numbers[v.Number]
+		recordsLoss := len(v.Lost) > 0
+		if i < KeptRevisions || slices.Contains(withFiles, v) || isReferenced || recordsLoss {
 			revisions = append(revisions, v)
 			numbers[v.Promotes] = true
 		}

@@ -201,7 +201,9 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	rollbacks := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *history.Revision) bool { return v.TakesBack == 0 })
 	earlier := slices.DeleteFunc(r.Versions(), func(v *history.Revision) bool {
 		takenBack := history.Find(rollbacks, func(later *history.Revision) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
-		return !v.HidesEarlier() || v.Mark().Number >= from.Mark().Number || !concerns(v) || takenBack || inForce && v.Version == from.Version
+		isEarlierGood := v.HidesEarlier() && v.Mark().Number < from.Mark().Number
+		isSameVersion := inForce && v.Version == from.Version
+		return !isEarlierGood || !concerns(v) || takenBack || isSameVersion
 	})
 	if isHeld := func(v *history.Revision) bool { return v.Held != nil }; isHeld(from) { // also skip the earlier versions of a removed key
 		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {

@@ -118,7 +118,7 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 			return nil // another ring may still need its rollback
 		}
 	}
-	if !r.IsComplete() || v == nil || !v.IsRollback() || !history.IsGood(v) || cmp.Or(to, v.Version) != v.Version || checkInstallable(r, v) != nil {
+	if !canResendRollback(r, v, to) {
 		return nil
 	}
 	d := newCatchUp(v, history.Filter(machines, func(m *history.Machine) bool {
@@ -134,4 +134,15 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 		return nil
 	}
 	return d
+}
+
+// canResendRollback reports whether v, which can be nil, is a good rollback that machines can still install. If "to" is
+// not empty, the rollback must return to that version.
+func canResendRollback(r *history.Release, v *history.Revision, to string) bool {
+	if v == nil || !r.IsComplete() {
+		return false
+	}
+	isGoodRollback := v.IsRollback() && history.IsGood(v)
+	isRequested := to == "" || to == v.Version
+	return isGoodRollback && isRequested && checkInstallable(r, v) == nil
 }

@@ -70,9 +70,9 @@ func newNotice(mark wire.ReleaseMark, author, command string, machines []*histor
 	return d
 }
 
-// suitNewcomers drops the pacing if no machine of the batch has joined yet. Such machines are not in service, so one failure
+// dropPacingIfNoneJoined drops the pacing if no machine of the batch has joined yet. Such machines are not in service, so one failure
 // need not cancel the other orders.
-func (d *Delivery) suitNewcomers() {
+func (d *Delivery) dropPacingIfNoneJoined() {
 	if !slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return m.Report.Admission == nil }) {
 		d.Content.Pacing = wire.Pacing{}
 	}

@@ -107,7 +107,7 @@ type Unsent struct {
 func findUnsent(r *history.Release, machines []MachineState) (list []Unsent) {
 	lacking := map[*history.Revision][]*history.Machine{}
 	for _, m := range machines {
-		if v := m.Latest; v.State == history.Unproven && v.Batch == nil && v.Content != nil && m.Target != nil && m.LacksVersion(v) {
+		if v := m.Latest; isUnsent(v) && v.Content != nil && m.Target != nil && m.LacksVersion(v) {
 			lacking[v] = append(lacking[v], m.Machine)
 		}
 	}
@@ -129,3 +129,6 @@ func findUnsent(r *history.Release, machines []MachineState) (list []Unsent) {
 	}
 	return list
 }
+
+// isUnsent reports whether a revision reached the depot, but its batch never reached the plane.
+func isUnsent(v *history.Revision) bool { return v.State == history.Unproven && v.Batch == nil }

@@ -48,7 +48,9 @@ func (s entrySearch) use(source *history.Revision) setUse {
 	isFallback := source.Entries < s.installing.Entries
 	isPruned := len(r.ObjectsOf(history.KindEntries, source.Entries)) == 0
 	isHeld := r.CheckEntries(source) != nil
-	isOver := (s.isRetired(source) && !s.keepsOwn(source)) || (isFallback && (isHeld || isPruned))
+	isRetired := s.isRetired(source) && !s.keepsOwn(source)
+	isUnusableFallback := isFallback && (isHeld || isPruned)
+	isOver := isRetired || isUnusableFallback
 	switch {
 	case m != nil && source.NewEntries && !source.Selects(m):
 		return skipSet

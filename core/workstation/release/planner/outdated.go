@@ -156,5 +156,5 @@ func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
 // awaitsUnsentRollback reports whether a member has taken back a machine's version, and the command has submitted no orders.
 func (p *Planner) awaitsUnsentRollback(m *history.Machine) bool {
 	v := p.all.Assign(m).Latest
-	return v != nil && v.IsRollback() && v.State == history.Unproven && v.Batch == nil && !p.r.IsFrozen(m)
+	return v != nil && v.IsRollback() && isUnsent(v) && !p.r.IsFrozen(m)
 }

@@ -28,7 +28,9 @@ func canRepeat(r *history.Release, v *history.Revision) bool {
 		return v.State == history.Good || v.Batch != nil
 	}
 	lastOfRing := history.Find(r.Versions(), func(other *history.Revision) bool { return bytes.Equal(other.Scope, v.Scope) && !other.IsAborted() })
-	return v.Rings && r.CheckAfterGaps(v) == nil && v == lastOfRing && v.State == history.Good && slices.Contains(r.InForce(), v)
+	leadsItsRing := v.Rings && v == lastOfRing
+	isInForce := v.State == history.Good && slices.Contains(r.InForce(), v)
+	return leadsItsRing && isInForce && r.CheckAfterGaps(v) == nil
 }
 
 // PlanRepetition decides what a draft adds to a version that has the same work and for which canRepeat is true.

@@ -162,7 +162,7 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 		return newNotice(v.Mark(), v.AuthorKey(), "false", machines, now)
 	}
 	d := newCatchUp(v, machines, now)
-	d.suitNewcomers()
+	d.dropPacingIfNoneJoined()
 	if key.kind == repairBatch {
 		d.Repeats = true
 		d.Content.Env = map[string]wire.Exact{wire.AgainVariable: "1"}
