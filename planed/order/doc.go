@@ -39,6 +39,8 @@
 //     the later one ends.
 //   - The plane cannot read an order, so its mark is the submitter's word. Until a machine confirms it, a mark acts only on
 //     orders that its submitter may cancel (see Rank), and only until its own order has ended.
+//   - A waiting order is not handed out while its basis conflicts with the machine's row (see Entry.ConflictsWith). That is
+//     also computed at each claim, so undoing the change frees the order. The plane neither changes nor cancels it.
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
 //     Terms.Release cannot move it back.
 //

@@ -55,9 +55,9 @@ func holdsBack(reason string, t Terms) bool {
 // Expired reports whether the order is waiting and can no longer be handed out.
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
-// early reports whether the order waits for its own time, for an earlier release, or for its version to recover.
+// early reports whether the order waits for its own time, for an earlier release, for its version to recover, or for a sync.
 func (e *Entry) early(now time.Time) bool {
-	return e.AwaitsEarlier || e.Unhealthy || e.beforeItsTime(now)
+	return e.AwaitsEarlier || e.Unhealthy || e.Outdated || e.beforeItsTime(now)
 }
 
 // beforeItsTime reports whether the order waits for its earliest start, or for its window.

@@ -35,7 +35,8 @@ type Entry struct {
 	FreesPlaceSoon bool   // see Batch.FreesPlaceSoon
 	Seats          int    // see Batch.Seats
 	Merit          Merit  // see Batch.Merit
-	Unhealthy      bool   // the order HeedsHealth, and its version fails on each machine that has it
+	Unhealthy      bool   // the order HeedsHealth, and releasestate.Health holds its version
+	Outdated       bool   // see ConflictsWith
 	// Arrange sets the last three fields.
 	AwaitsEarlier bool   // see keepFirstSequence
 	Replaced      bool   // the order must be cancelled for a later version

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 )
@@ -176,6 +177,16 @@ func (o *Order) viewWithBasis(m *wire.Machine, now, opened time.Time) wire.Order
 	v := o.View(m, m.Name, now, opened)
 	v.Basis = o.Terms.Basis
 	return v
+}
+
+// HasBasis reports whether the order is waiting and must be compared with its machine's name and labels.
+func (e *Entry) HasBasis() bool { return !e.Claimed && e.Terms.Release != nil && e.Terms.Basis != nil }
+
+// ConflictsWith reports whether an order with HasBasis was signed for a name or labels that its machine no longer has.
+func (e *Entry) ConflictsWith(m *machine.Row) bool {
+	t := &e.Terms
+	pending := releasestate.Pending{Version: *t.Release, Basis: t.Basis, Window: t.Window.Daily, Repeats: t.Repeats, Selector: t.Selector}
+	return pending.ConflictsWith(m.Name, m.Labels)
 }
 
 // HeedsHealth reports whether the order waits while its version is unhealthy everywhere. An order without a basis does not,

@@ -40,6 +40,8 @@ type Terms struct {
 	Repeats bool `json:"repeats,omitempty"`
 	// Basis is nil for the order of an older command line. An older planed drops it.
 	Basis *wire.OrderBasis `json:"basis,omitempty"`
+	// Selector extends Basis: see releasestate.Pending.Selector.
+	Selector string `json:"selector,omitempty"`
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order

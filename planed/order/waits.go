@@ -100,6 +100,9 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
 	}
+	if e.Outdated {
+		o.Waits = append(o.Waits, wire.OrderOutdated)
+	}
 	if e.Unhealthy {
 		o.Waits = append(o.Waits, wire.OrderWaitsHealth)
 	}
@@ -180,6 +183,7 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return true
 	}
-	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence, wire.OrderWaitsHealth}
+	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
+		wire.OrderWaitsHealth, wire.OrderOutdated}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// These labels say when a machine may change. Only the command line applies them, from the labels that a team has signed.
+// These labels say when a machine may change. The command line applies them from the team's signed labels. The plane only
+// holds orders that were signed without them (see Pending).
 const (
 	// WindowLabel has a wire.DailyWindow, for releases and reboots.
 	WindowLabel = "fleet.window"

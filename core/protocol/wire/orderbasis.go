@@ -27,8 +27,9 @@ func (b *OrderBasis) Fits() bool {
 	return b == nil || len(b.WindowLabel)+len(b.EntryName)+len(b.Author) <= maxBasisText
 }
 
-// OrderOutdated is the code of an order that fleet has cancelled because its OrderBasis has changed. A sync leaves such an
-// order again as soon as the machine should have it.
+// OrderOutdated is the code of an order that fleet cancelled because its OrderBasis changed. A sync submits such an order
+// again as soon as the machine should have it. As a value of OrderRecord.WaitsFor, it means that the plane holds the order
+// for the same reason, until a sync cancels it.
 const OrderOutdated = "outdated"
 
 // OrderWaitsHealth is a value of OrderRecord.WaitsFor: the check of the order's version fails on each machine that has it.

@@ -57,6 +57,8 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Look("other machines in the batch must finish first; to see them", "order", "show", itsBatch)
 	case wire.OrderWaitsSilent:
 		return remedy.Look("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)
+	case wire.OrderOutdated:
+		return remedy.Fix("the machine's name or labels changed after the order was signed; to replace or cancel the order", "release", "sync")
 	case wire.OrderWaitsHealth:
 		return remedy.Look("the check of this version fails on each machine that has it; to see what to do", "overview")
 	case wire.OrderNotBefore:

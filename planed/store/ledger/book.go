@@ -33,12 +33,14 @@ type book struct {
 	now      time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 
 	unhealthy map[wire.ReleaseMark]bool // see failsEverywhere
+	rows      map[string]*machine.Row   // see loadRows
 }
 
 // readBook returns the book for a snapshot.
 func (s *Ledger) readBook(t Reader) *book {
 	b := &book{Reader: t, opened: s.backend.Epoch().Opened, batches: map[uint64]*order.Batch{},
-		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{}}
+		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{},
+		rows: map[string]*machine.Row{}}
 	b.put = func(o *order.Order) error {
 		_, err := b.note(o)
 		return err
@@ -209,6 +211,12 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 		if err := b.review(batch, now); err != nil {
 			return nil, err
 		}
+		if e.HasBasis() {
+			if err := b.loadRows(machine); err != nil {
+				return nil, err
+			}
+			e.Outdated = b.rows[machine] != nil && e.ConflictsWith(b.rows[machine])
+		}
 		if e.HeedsHealth() {
 			if e.Unhealthy, err = b.failsEverywhere(*e.Terms.Release); err != nil {
 				return nil, err
@@ -229,6 +237,17 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 	}
 	order.Arrange(queue, now)
 	return queue, nil
+}
+
+// loadRows reads the rows that the book does not have yet, in one query.
+func (b *book) loadRows(machines ...string) error {
+	missing := slices.DeleteFunc(slices.Clone(machines), func(id string) bool { return b.rows[id] != nil })
+	if len(missing) == 0 {
+		return nil
+	}
+	rows, err := b.Machines(missing)
+	maps.Copy(b.rows, rows)
+	return err
 }
 
 // recall fills in what order.Order.Silent needs.
@@ -280,6 +299,10 @@ func (b *book) describe(orders []*order.Order, now time.Time) error {
 	}
 	waiting := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.State != wire.OrderWaiting })
 	if _, err := prefetchQueues(b, machinesOf(waiting)); err != nil {
+		return err
+	}
+	withBasis := slices.DeleteFunc(slices.Clone(waiting), func(o *order.Order) bool { return o.Terms.Basis == nil })
+	if err := b.loadRows(machinesOf(withBasis)...); err != nil {
 		return err
 	}
 	var batches []uint64

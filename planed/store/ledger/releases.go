@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
@@ -193,10 +194,14 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	o.Terms.Repeats = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool {
 		return r.Name == o.Terms.Release.Name && r.Number == o.Terms.Release.Number
 	})
+	if o.Terms.Basis != nil && n.About != nil && n.About.Ring != nil {
+		o.Terms.Selector = releasestate.MatchingSelector(n.About.Ring.Scopes, n.rows[o.Machine].Labels)
+	}
 	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {
 		return err
 	}
+	t.book.rows[o.Machine] = n.rows[o.Machine] // saves a query for each order
 	queue, err := t.book.pacedQueue(o.Machine, n.now)
 	if err != nil {
 		return err

@@ -204,7 +204,7 @@ func (tm *team) again(c command) error {
 }
 
 var reasonNames = map[Reason]string{NotSelected: "unselected", VersionCancelled: "cancelled", Frozen: "frozen", ForeignEntry: "foreign",
-	ReplacedEntry: "replaced", OtherWindow: "window", OtherAuthor: "author", Asked: "asked"}
+	ReplacedEntry: "replaced", OtherWindow: "window", OtherAuthor: "author", Asked: "asked", HeldByPlane: "held"}
 
 // runSync stops after the step that --cut names: "copies" or "cancellations".
 func (tm *team) runSync(req Request, c command) error {

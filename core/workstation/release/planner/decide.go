@@ -62,6 +62,7 @@ const (
 	ReplacedEntry    Reason = "its entry was replaced"
 	OtherWindow      Reason = "the machine has another window"
 	OtherAuthor      Reason = "the version has another author"
+	HeldByPlane      Reason = "the machine's name or labels changed"
 )
 
 // Reasons for an order. Asked, ReplacedEntry, OtherAuthor and NotSelected can have both effects.

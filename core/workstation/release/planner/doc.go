@@ -22,6 +22,7 @@
 //	--again --each has replaced its entry, or a version has dropped it  ReplacedEntry
 //	the machine's window has changed since it was signed                OtherWindow
 //	a member has become the version's author                            OtherAuthor
+//	the plane holds it for any other change of the name or labels       HeldByPlane
 //
 // It then adds the orders that the machine lacks (decide.go). It repeats a failed order only on request.
 //

@@ -38,6 +38,8 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return OtherWindow
 	case p.hasOtherAuthor(o):
 		return OtherAuthor
+	case releasestate.IsHeldAsOutdated(o):
+		return HeldByPlane
 	}
 	return ""
 }
@@ -127,6 +129,9 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 	if other == nil {
 		return false
 	}
+	if slices.ContainsFunc(m.WaitingFor(p.r.Name), releasestate.IsHeldAsOutdated) && p.disputesHold(m, other) {
+		return true
+	}
 	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.Basis.EntryName != m.Name }
 	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingFor(p.r.Name), hasFormerName)
 	if isRenamed && other.Name != m.Name {
@@ -142,6 +147,13 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 		key, _, _ := strings.Cut(label, "=")
 		return other.Labels[key] != m.Labels[key]
 	})
+}
+
+// disputesHold reports whether the plane may be holding an order for a change that this workstation has not seen. A new
+// order would then be held again, or would undo that change.
+func (p *Planner) disputesHold(m, atPlane *history.Machine) bool {
+	inherited := releasestate.FrozenAtPrefix + p.r.Name
+	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.all.Assign(atPlane) != p.all.Assign(m)
 }
 
 // hasRetiredEntry reports whether a machine would install an earlier version with an entry that its good version has retired.

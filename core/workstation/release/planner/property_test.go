@@ -34,7 +34,9 @@ func (ref *referee) failf(format string, args ...any) {
 
 func (ref *referee) do(line string) string {
 	ref.story = append(ref.story, line)
-	return ref.play(line)
+	did := ref.play(line)
+	ref.recheck()
+	return did
 }
 
 func (ref *referee) pick(words ...string) string { return words[ref.dice.IntN(len(words))] }
@@ -150,6 +152,7 @@ func (ref *referee) checkSync() {
 	if did := ref.do("sync"); attention == "" && changeInLog.MatchString(did) {
 		ref.failf("nothing needs attention, but a sync does %q", did)
 	}
+	ref.checkNothingHeld()
 	for _, m := range ref.r.Machines {
 		for _, o := range m.WaitingFor("till") {
 			ref.checkSecret(m, o)

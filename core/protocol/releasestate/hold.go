@@ -1,0 +1,74 @@
+package releasestate
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Pending is a release order that its machine has not claimed yet.
+type Pending struct {
+	Version wire.ReleaseMark
+	Basis   *wire.OrderBasis // nil if the submitter sent none
+	Window  wire.DailyWindow
+	Repeats bool // the machine already has this version
+	// Selector is the label selector that matched the machine when the order was submitted. It can be empty.
+	Selector string
+}
+
+// ConflictsWith reports whether a machine's current name and labels contradict the facts that the order was signed for.
+// The plane then holds the order. An order without a basis and a removal never conflict.
+func (p Pending) ConflictsWith(name string, labels map[string]string) bool {
+	switch {
+	case p.Basis == nil, p.Version.Removes():
+		return false
+	case p.hasForeignEntry(name, labels):
+		return true
+	case p.Repeats:
+		return false
+	case !matchesSelector(p.Selector, labels):
+		return true
+	case p.Basis.SetUp:
+		return false
+	}
+	return p.breaksFreeze(labels) || p.missesWindow(labels)
+}
+
+func (p Pending) hasForeignEntry(name string, labels map[string]string) bool {
+	key, value, isLabel := strings.Cut(p.Basis.EntryName, "=")
+	if isLabel {
+		own, has := labels[key]
+		return !has || own != value
+	}
+	return p.Basis.EntryName != "" && p.Basis.EntryName != name
+}
+
+func (p Pending) breaksFreeze(labels map[string]string) bool {
+	isInherited := labels[FrozenAtPrefix+p.Version.Name] == VersionLabel(p.Version.Version)
+	return Freezes(labels, p.Version.Name) && !p.Basis.Hotfix && !isInherited
+}
+
+func (p Pending) missesWindow(labels map[string]string) bool {
+	return labels[WindowLabel] != p.Basis.WindowLabel && OverridesWindow(labels, p.Window)
+}
+
+// MatchingSelector returns Pending.Selector: the first of a version's selectors that the labels match, or "".
+func MatchingSelector(scopes []wire.ReleaseScope, labels map[string]string) string {
+	for _, scope := range scopes {
+		if matchesSelector(scope.Selector, labels) {
+			return scope.Selector
+		}
+	}
+	return ""
+}
+
+func matchesSelector(selector string, labels map[string]string) bool {
+	parsed, err := wire.ParseLabelSelector(selector)
+	return err == nil && parsed.Match(labels)
+}
+
+// IsHeldAsOutdated reports whether the plane holds an order because of Pending.ConflictsWith.
+func IsHeldAsOutdated(o wire.OrderRecord) bool {
+	return o.State == wire.OrderWaiting && slices.Contains(o.WaitsFor, wire.OrderOutdated)
+}

@@ -1,0 +1,53 @@
+package storetest
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
+	r := newRollout(t, f, 5, wire.Pacing{})
+	frozen, moved, renamed, unselected, unexplained := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3], r.boxes[4]
+	edit := func(b *Box, change store.Change) {
+		change.By = Owner
+		change.At = r.now
+		if _, err := r.s.Edit(t.Context(), b.ID, change); err != nil {
+			t.Fatal(err)
+		}
+	}
+	label := func(b *Box, key, value string) {
+		edit(b, store.Change{Label: &store.LabelChange{Set: map[string]string{key: value}}})
+	}
+	label(moved, "customer", "a")
+	edit(renamed, store.Change{Rename: new("till-1")})
+	bases := map[*Box]*wire.OrderBasis{frozen: {}, moved: {EntryName: "customer=a"}, renamed: {EntryName: "till-1"}, unselected: {}}
+	mark := version("till", 2)
+	about := &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}
+	about.Ring = &wire.ReleaseRing{Scopes: []wire.ReleaseScope{{Selector: about.Selector}}}
+	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: about}
+	for _, b := range r.boxes {
+		label(b, "role", "kiosk")
+		o := orderFor(b, sub.ID)
+		o.InTurn = true
+		o.Basis = bases[b]
+		sub.Orders = append(sub.Orders, o)
+	}
+	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+
+	label(frozen, "fleet.freeze", "till")
+	label(unexplained, "fleet.freeze", "till")
+	label(moved, "customer", "b")
+	label(unselected, "role", "office")
+	edit(renamed, store.Change{Rename: new("till-2")})
+	for b := range bases {
+		r.waits(b, "till2", wire.OrderOutdated)
+		r.gets(b, "")
+	}
+	r.gets(unexplained, "till2")
+	label(moved, "customer", "a")
+	r.gets(moved, "till2")
+}
