@@ -72,3 +72,14 @@ func matchesSelector(selector string, labels map[string]string) bool {
 func IsHeldAsOutdated(o wire.OrderRecord) bool {
 	return o.State == wire.OrderWaiting && slices.Contains(o.WaitsFor, wire.OrderOutdated)
 }
+
+// Health is the evidence about one version's health check.
+type Health struct {
+	Passes bool // a machine in service has the version, and its check is not failing
+	Fails  bool // a machine in service has the version, and its check is failing
+	// LeftFailing means that a machine gave up the version while its check was failing, and none has passed since.
+	LeftFailing bool
+}
+
+// Holds reports whether the version must not spread. Fixing or rolling back the failing machines does not end the hold.
+func (h Health) Holds() bool { return !h.Passes && (h.Fails || h.LeftFailing) }

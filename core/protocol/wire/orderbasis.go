@@ -32,7 +32,7 @@ func (b *OrderBasis) Fits() bool {
 // for the same reason, until a sync cancels it.
 const OrderOutdated = "outdated"
 
-// OrderWaitsHealth is a value of OrderRecord.WaitsFor: the check of the order's version fails on each machine that has it.
+// OrderWaitsHealth is a value of OrderRecord.WaitsFor: the order's version failed its health check, and no machine passes it.
 const OrderWaitsHealth = "version_unhealthy"
 
 // OrderCancellation is the optional body of the request that cancels one order. A plane without FeatureBases ignores it.

@@ -60,7 +60,7 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 	case wire.OrderOutdated:
 		return remedy.Fix("the machine's name or labels changed after the order was signed; to replace or cancel the order", "release", "sync")
 	case wire.OrderWaitsHealth:
-		return remedy.Look("the check of this version fails on each machine that has it; to see what to do", "overview")
+		return remedy.Look("this version failed its health check, and no machine passes it; to see what to do", "overview")
 	case wire.OrderNotBefore:
 		return remedy.Look("the order is scheduled to start later")
 	case wire.OrderOutsideWindow:

@@ -108,7 +108,7 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 	who := f.Caller.member()
 	for _, halt := range r.Halts {
 		it := about("release_unhealthy", "held back from "+r.Name+"="+halt.Version, halt.Waiting,
-			remedy.Look("its check fails on each machine that has it; the orders start when it passes on one", "release", "ls", r.Name))
+			remedy.Look("it failed its health check; the orders start once a machine passes it", "release", "ls", r.Name))
 		if halt.Back != nil {
 			it.Steps = append(it.Steps, halt.Back.Step("if the version is the cause,").By(who))
 		}

@@ -32,7 +32,7 @@ type book struct {
 	events   []audit.Event   // of the reviews
 	now      time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 
-	unhealthy map[wire.ReleaseMark]bool // see failsEverywhere
+	unhealthy map[wire.ReleaseMark]bool // see heldForHealth
 	rows      map[string]*machine.Row   // see loadRows
 }
 
@@ -218,7 +218,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			e.Outdated = b.rows[machine] != nil && e.ConflictsWith(b.rows[machine])
 		}
 		if e.HeedsHealth() {
-			if e.Unhealthy, err = b.failsEverywhere(*e.Terms.Release); err != nil {
+			if e.Unhealthy, err = b.heldForHealth(*e.Terms.Release); err != nil {
 				return nil, err
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
@@ -13,6 +15,7 @@ import (
 
 // VersionHealth lists the machines that have each version, by the result of its check. It is only an index. An older planed
 // does not maintain it, so a reader verifies each machine against its row, and each changed report adds what is missing.
+// The table also has one leftFailingKey for each release with a version that machines gave up while it was failing.
 
 // healthPrefix begins the keys of the machines that have a version, and whose check fails or does not fail.
 func healthPrefix(mark wire.ReleaseMark, fails bool) []byte {
@@ -28,6 +31,7 @@ func healthKeys(machine string, releases []wire.MachineRelease) (keys [][]byte) 
 
 // indexHealth records a change of the versions that a machine reports.
 func (t *tx) indexHealth(machine string, before, after []wire.MachineRelease) {
+	t.trackDepartures(before, after)
 	keys := healthKeys(machine, after)
 	if len(keys) > 1 {
 		t.PrefetchKeys(VersionHealth, keys)
@@ -44,19 +48,65 @@ func (t *tx) indexHealth(machine string, before, after []wire.MachineRelease) {
 	}
 }
 
-// failsEverywhere reports whether machines have a version, and its check fails on all of them.
-func (b *book) failsEverywhere(mark wire.ReleaseMark) (bool, error) {
-	if fails, known := b.unhealthy[mark]; known {
-		return fails, nil
+// maxLeftFailing limits the versions that leftFailing remembers for one release.
+const maxLeftFailing = 32
+
+// leftFailingKey cannot collide with a healthPrefix, which has a number after the name.
+func leftFailingKey(release string) []byte { return []byte(release + "/left") }
+
+// leftFailing returns the numbers of a release's versions with releasestate.Health.LeftFailing, oldest first.
+func leftFailing(t Reader, release string) []string {
+	return strings.Fields(string(t.Get(VersionHealth, leftFailingKey(release))))
+}
+
+// setLeftFailing updates releasestate.Health.LeftFailing. It ignores releases that the plane does not know, so that
+// machines cannot fill the table.
+func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
+	numbers := leftFailing(t.Tx, mark.Name)
+	number := strconv.FormatInt(mark.Number, 10)
+	switch i := slices.Index(numbers, number); {
+	case !left && i >= 0:
+		numbers = slices.Delete(numbers, i, i+1)
+	case left && i < 0 && t.Get(Releases, []byte(mark.Name)) != nil:
+		numbers = append(numbers[max(0, len(numbers)+1-maxLeftFailing):], number)
+	default:
+		return
 	}
-	fails, err := hasWitness(b, mark, true)
-	if fails {
-		var works bool
-		works, err = hasWitness(b, mark, false)
-		fails = !works
+	if len(numbers) == 0 {
+		t.Delete(VersionHealth, leftFailingKey(mark.Name))
+		return
 	}
-	b.unhealthy[mark] = fails
-	return fails, err
+	t.Put(VersionHealth, leftFailingKey(mark.Name), []byte(strings.Join(numbers, " ")))
+}
+
+// trackDepartures remembers the versions that a machine gives up while failing, and forgets those that pass.
+func (t *tx) trackDepartures(before, after []wire.MachineRelease) {
+	for _, old := range before {
+		if !slices.ContainsFunc(after, func(has wire.MachineRelease) bool { return has.ReleaseMark == old.ReleaseMark }) {
+			t.setLeftFailing(old.ReleaseMark, releasestate.FailsCheck(old))
+		}
+	}
+	for _, has := range after {
+		if !releasestate.FailsCheck(has) && !slices.Contains(before, has) {
+			t.setLeftFailing(has.ReleaseMark, false)
+		}
+	}
+}
+
+// heldForHealth returns releasestate.Health.Holds for a version.
+func (b *book) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
+	if held, known := b.unhealthy[mark]; known {
+		return held, nil
+	}
+	health := releasestate.Health{LeftFailing: slices.Contains(leftFailing(b, mark.Name), strconv.FormatInt(mark.Number, 10))}
+	if health.Fails, err = hasWitness(b, mark, true); err != nil {
+		return false, err
+	}
+	if health.Holds() { // otherwise a passing machine changes nothing
+		health.Passes, err = hasWitness(b, mark, false)
+	}
+	b.unhealthy[mark] = health.Holds()
+	return health.Holds(), err
 }
 
 // hasWitness reports whether a machine in service has a version with this result of its check.

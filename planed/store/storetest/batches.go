@@ -60,6 +60,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"NewOwnerSeesRunningOrders", newOwnerSeesRunningOrders},
 		{"NewPersonSeesNothingOfFormerOne", newPersonSeesNothingOfFormerOne},
 		{"UnhealthyVersionStopsSpreading", unhealthyVersionStopsSpreading},
+		{"HealthHoldOutlastsFixOfFailingMachine", healthHoldOutlastsFixOfFailingMachine},
 		{"ChangedMachineDoesNotGetOrder", changedMachineDoesNotGetOrder},
 		{"SleeperRunsOnlyLatestVersion", sleeperRunsOnlyLatestVersion},
 		{"MachineFallsBackToGoodVersion", machineFallsBackToGoodVersion},

@@ -36,3 +36,32 @@ func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
 	r.installs(named, "till2", mark)
 	r.gets(late, "till2")
 }
+
+func healthHoldOutlastsFixOfFailingMachine(t *testing.T, f Fixture) { // R53
+	r := newRollout(t, f, 3, wire.Pacing{})
+	sick, late, named := r.boxes[0], r.boxes[1], r.boxes[2]
+	mark, fix := version("till", 2), version("till", 3)
+	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+	for _, b := range r.boxes {
+		o := orderFor(b, sub.ID)
+		o.InTurn = true
+		o.Basis = &wire.OrderBasis{Urgent: b == named}
+		sub.Orders = append(sub.Orders, o)
+	}
+	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	r.gets(sick, "till2")
+	r.report(sick, "till2", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
+	r.handOut("till3", wire.BatchAbout{Release: &fix}, Owner, sick)
+	r.installs(sick, "till3", fix)
+	f.Crash(t, r.s)
+	r.s = f.Open(t)
+	r.waits(late, "till2", wire.OrderWaitsHealth)
+	r.gets(late, "")
+
+	r.installs(named, "till2", mark)
+	r.handOut("till3b", wire.BatchAbout{Release: &fix}, Owner, named)
+	r.installs(named, "till3b", fix)
+	r.gets(late, "till2")
+}

@@ -41,13 +41,13 @@ type Planner struct {
 
 	r           *history.Release
 	all         history.Candidates
-	memberships history.Candidates // nil if no machine may leave
-	unhealthy   map[int64]bool     // see unhealthyEverywhere
+	memberships history.Candidates            // nil if no machine may leave
+	health      map[int64]releasestate.Health // see healthOf
 }
 
 // New returns the planner for a release, at the time at which the release was read.
 func New(r *history.Release, req Request) *Planner {
-	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), unhealthy: unhealthyEverywhere(r)}
+	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), health: healthOf(r)}
 }
 
 // Reason says why a machine gets or loses an order. The package's doc has the rule for each value.
@@ -159,7 +159,7 @@ func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
 	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
 	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
-	waitsForHealth := p.unhealthy[m.Target.Mark().Number] && !isNamed
+	waitsForHealth := p.health[m.Target.Mark().Number].Holds() && !isNamed
 	if !waitsForWindow && !waitsForHealth {
 		return nil
 	}

@@ -126,10 +126,10 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	if overridden != "" {
 		p.AddDoubt(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))
 	}
-	if !d.ChangesVersion() || !unhealthyEverywhere(r)[mark.Number] {
+	if !d.ChangesVersion() || !healthOf(r)[mark.Number].Holds() {
 		return
 	}
-	warning := fmt.Sprintf("warning: the check of %s fails on each machine that has it", mark)
+	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
 	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) }); held != "" && r.PlaneHasBases {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet"
 	}

@@ -12,16 +12,26 @@ import (
 // The plane holds the orders of a version that is unhealthy everywhere, because no command runs when a machine returns. The
 // planner only marks the orders that are exempt, and tells the person.
 
-// unhealthyEverywhere says, by the number of each installed version, whether its check fails on all machines that have it.
-func unhealthyEverywhere(r *history.Release) map[int64]bool {
-	fails := map[int64]bool{}
+// healthOf returns the evidence about each version, by number. Only the plane remembers the machines that left a failing
+// version, so that fact comes from the orders that it holds.
+func healthOf(r *history.Release) map[int64]releasestate.Health {
+	all := map[int64]releasestate.Health{}
 	for _, m := range r.Machines {
+		if m.IsRetired() {
+			continue
+		}
 		has := m.Installed(r.Name)
-		if soFar, seen := fails[has.Number]; !m.IsRetired() && (soFar || !seen) {
-			fails[has.Number] = releasestate.FailsCheck(has)
+		health := all[has.Number]
+		health.Fails = health.Fails || releasestate.FailsCheck(has)
+		health.Passes = health.Passes || !releasestate.FailsCheck(has)
+		all[has.Number] = health
+		for _, o := range m.WaitingFor(r.Name) {
+			health := all[o.Release.Number]
+			health.LeftFailing = health.LeftFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
+			all[o.Release.Number] = health
 		}
 	}
-	return fails
+	return all
 }
 
 // isUrgent returns wire.OrderBasis.Urgent.
@@ -29,7 +39,7 @@ func (d *Delivery) isUrgent(m *history.Machine) bool {
 	return d.Version.IsRollback() || d.Typed.NamesMachine(m) || (d.again != nil && d.again.NamesMachine(m))
 }
 
-// Halt is a version whose orders the plane holds, because its check fails on each machine that has it.
+// Halt is a version whose orders the plane holds, because of releasestate.Health.Holds.
 type Halt struct {
 	Version string
 	Waiting []string  // the names of the machines
