@@ -91,6 +91,7 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that repairs waits for no other order, and holds none back. A meeting is such an order, and no blocker
 //     holds it either.
 //   - An order that a vendor's blocker holds lets maintenance of the agent go first.
+//   - An agent update that waits only for sessions lets releases go first.
 //   - An order whose time has not come holds none back, except as in keepFirstSequence. Neither does one
 //     that waits for a later version (see Arrange).
 func Next(queue []Entry, c Claim, now time.Time) int {
@@ -111,7 +112,7 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			yieldsTurn := c.Refuses(e) && wire.IsVendorCode(c.Holds)
 			if e.inLine(now) && !yieldsTurn {
 				used.workspaces[e.WorkspaceDigest] = true
-				used.turn = true
+				used.takeTurn(e, c, now)
 			}
 		}
 	}
@@ -127,10 +128,11 @@ func (e *Entry) isDelayed(c Claim, now time.Time) bool {
 
 // occupancy is what a machine's sessions and earlier orders are using.
 type occupancy struct {
-	workspaces map[Digest]bool
-	active     bool // a session or an order is running
-	exclusive  bool // an order that must run alone is running
-	turn       bool // an order that runs in turn must wait
+	workspaces         map[Digest]bool
+	active             bool // a session or an order is running
+	exclusive          bool // an order that must run alone is running
+	turn               bool // an order that runs in turn must wait
+	turnExceptReleases bool // like turn, but releases may pass
 }
 
 // occupancyOf accounts for the machine's sessions and claimed orders.
@@ -166,7 +168,19 @@ func (used occupancy) blocks(e *Entry) bool {
 	case e.WorkspaceDigest != Digest{} && used.workspaces[e.WorkspaceDigest]:
 		return true
 	}
-	return !e.Claimed && e.Terms.InTurn && used.turn
+	turnTaken := used.turn || (used.turnExceptReleases && e.Terms.Release == nil)
+	return !e.Claimed && e.Terms.InTurn && turnTaken
+}
+
+// takeTurn makes later orders wait for one that cannot start yet. A forgotten shell can hold an agent update for weeks,
+// so releases pass an update that waits for nothing else.
+func (used *occupancy) takeTurn(e *Entry, c Claim, now time.Time) {
+	awaitsSessions := !e.Claimed && e.Alone && !c.Idle && !e.isDelayed(c, now)
+	if e.Terms.Kind == wire.KindUpdate && awaitsSessions {
+		used.turnExceptReleases = true
+		return
+	}
+	used.turn = true
 }
 
 // Waiting reports whether the machine's checks must look at its queue, because it may have an order to announce. Waiting

@@ -148,3 +148,33 @@ func TestOrderWaitsForRebootForTenMinutes(t *testing.T) {
 		}
 	}
 }
+
+func TestReleasePassesUpdateThatWaitsForShell(t *testing.T) {
+	for _, c := range []struct {
+		queue   string
+		idle    bool
+		release bool // the last order is a release
+		want    int
+	}{
+		{"alone turn update,turn", false, true, 1},
+		{"alone turn update,turn", true, true, 0},
+		{"alone turn update,turn", false, false, -1},
+		{"alone turn,turn", false, true, -1},
+		{"alone turn update paced,turn", false, true, -1},
+		{"alone turn update,turn,turn", false, true, -1},
+	} {
+		q := ruledQueue(c.queue)
+		last := &q[len(q)-1]
+		if c.release {
+			last.Terms.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
+		}
+		claim := Claim{Idle: c.idle}
+		if got := Next(q, claim, now); got != c.want {
+			t.Errorf("%+v: entry %d is next", c, got)
+		}
+		Remember(q, claim, now)
+		if waits := behind(q, last, now); waits != (c.want != 1) {
+			t.Errorf("%+v: the last order is shown as waiting: %v", c, waits)
+		}
+	}
+}
