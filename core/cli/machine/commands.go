@@ -15,7 +15,7 @@ func Commands(via reach.Reach) []*command.Command {
 		labelCommand(via),
 		lsCommand(),
 		overviewCommand(),
-		renameCommand(),
+		renameCommand(via),
 		showCommand(),
 		transferCommand(),
 		waitCommand(),

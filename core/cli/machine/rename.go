@@ -2,14 +2,17 @@ package machine
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/planeops"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -17,20 +20,21 @@ import (
 
 type renameOptions struct {
 	machine, name string
+	catchUp       *releasecmd.CatchUp
 }
 
-func renameCommand() *command.Command {
-	var opts renameOptions
+func renameCommand(via reach.Reach) *command.Command {
+	opts := renameOptions{catchUp: &releasecmd.CatchUp{ShowsPlan: true}}
 	return &command.Command{
 		Name:       "rename",
 		Args:       "MACHINE NAME",
 		Summary:    "rename a machine",
-		Help:       "The new name overrides the default name, which is the machine's host name. In a team, names are unique. Elsewhere, if another machine has the same name, fleet says so, and you must then use the machine ID in commands. If a release has an --each entry for the former name, run fleet release sync afterwards.",
-		Flags:      command.JSONFlags(false),
+		Help:       "The new name overrides the default, which is the machine's host name. In a team, names are unique. Otherwise fleet warns about a duplicate name, and commands then need the machine ID.\n\nThe machine keeps its releases. If a release has an --each entry for the former name, fleet cancels the waiting orders and installs the entry for the new name.",
+		Flags:      slices.Concat(command.JSONFlags(false), opts.catchUp.Flags()),
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, opts) }),
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, via, opts) }),
 	}
 }
 
@@ -44,7 +48,7 @@ func (o renameOptions) check() error {
 	return nil
 }
 
-func runRename(ctx context.Context, c *factory.Call, opts renameOptions) error {
+func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renameOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
@@ -70,6 +74,9 @@ func runRename(ctx context.Context, c *factory.Call, opts renameOptions) error {
 	for _, other := range planeops.Namesakes(ctx, client, planeops.KnownLinks(plane), m.ID, m.Name) {
 		c.Notef("fleet: %s", other.Advice())
 	}
+	opts.catchUp.FormerName = former
+	opts.catchUp.Add(m.ID)
+	defer opts.catchUp.Leave(ctx, c, via)
 	return printMachine(c, m)
 }
 

@@ -174,3 +174,14 @@ func (b *Book) NoteUnknownFreeze(labels map[string]string) {
 		}
 	}
 }
+
+// NoteRename warns about each release that the renamed machines, given by ID, can still lose.
+func (b *Book) NoteRename(ids map[string]bool, former string) {
+	for _, r := range b.releases {
+		for _, m := range history.Filter(r.Machines, func(m *history.Machine) bool { return ids[m.ID] }) {
+			if warning := planner.RenameWarning(r, m, former); warning != "" {
+				b.client.Progress.Notef("fleet: %s", warning)
+			}
+		}
+	}
+}

@@ -30,6 +30,8 @@ type CatchUp struct {
 	ShowsPlan bool
 	// Labels is the command's change of labels, or nil.
 	Labels *wire.LabelRequest
+	// FormerName is set if the command renamed the machine.
+	FormerName string
 	// DryRun means that Leave only says what it would do after that change.
 	DryRun bool
 	// AwaitJoin, if set, waits for the first check of the machines. Until then, the plane takes their agents for too old.
@@ -128,6 +130,10 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 		if dryRun {
 			b.AssumeLabels(o.machines, change)
 		}
+	}
+	if o.FormerName != "" {
+		b.NoteRename(o.machines, o.FormerName)
+		opts.FormerName = o.FormerName
 	}
 	if o.ShowsPlan {
 		opts.Show = func(plan *planner.Preview) {

@@ -182,6 +182,8 @@ type Body struct {
 	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
 	// MorePatches follow Patch, which is the only one that the programs of 4327fdef know.
 	MorePatches []*depot.KeptPatch `json:"more_patches,omitempty"`
+	// MachineIDs has the ID of each machine that Machines names, by its name at the time of signing. Older programs ignore it.
+	MachineIDs map[string]string `json:"machine_ids,omitempty"`
 	// PlainEnv means that no variable comes from --env-file. Older programs do not say that, so their variables count as secrets.
 	PlainEnv bool `json:"plain_env,omitempty"`
 }
@@ -269,7 +271,7 @@ func (o Object) isPatch() bool {
 
 // OfPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
 func (w Body) OfPromotion() Body {
-	return Body{Machines: w.Machines, Pacing: w.Pacing, Patch: w.Patch, MorePatches: w.MorePatches,
+	return Body{Machines: w.Machines, MachineIDs: w.MachineIDs, Pacing: w.Pacing, Patch: w.Patch, MorePatches: w.MorePatches,
 		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
@@ -281,6 +283,7 @@ func (w Body) Digest(v *Revision) ([]byte, error) {
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Patch, w.MorePatches = nil, nil
 	w.PlainEnv = false
+	w.MachineIDs = nil
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.GuardFiles = false
 	w.Work.NotBefore = time.Time{}

@@ -23,6 +23,9 @@ func HeldError(v *Revision, format string, args ...any) *fault.Error {
 
 // SetBody gives a version its decrypted body, and notes whether the version is damaged or held.
 func (r *Release) SetBody(v *Revision, opened Body) {
+	if !v.NewEntries { // an entry belongs to the name, not to the machine
+		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDs)
+	}
 	if v.Promotes != 0 {
 		r.setPromotion(v, opened)
 		return
@@ -138,6 +141,7 @@ func (r *Release) setPromotion(v *Revision, opened Body) {
 	}
 	work := *base.Content
 	work.Machines, work.Pacing = opened.Machines, opened.Pacing
+	work.MachineIDs = opened.MachineIDs
 	work.Work.Window, work.Work.NotBefore = opened.Work.Window, opened.Work.NotBefore
 	if opened.Patch != nil {
 		work.Patch, work.MorePatches = opened.Patch, opened.MorePatches

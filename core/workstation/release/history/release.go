@@ -281,6 +281,7 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 	}
 	v.MaxFailed = work.Pacing.MaxFailed
 	work.Work.Release = new(v.Mark())
+	work.MachineIDs = r.idsNamedBy(work.Machines)
 	v.Selects, err = work.Machines.Matcher()
 	return v, err
 }

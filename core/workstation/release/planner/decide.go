@@ -21,6 +21,8 @@ type Request struct {
 	Kept map[int64]bool
 	// ChangedLabels has the keys that the command has set or removed. It counts only for orders without a basis.
 	ChangedLabels []string
+	// FormerName is the name that the command has just taken from the machine in Only, or "".
+	FormerName string
 }
 
 // Concerns reports whether the request is for a machine.

@@ -51,6 +51,9 @@ func (p *Planner) mustForget(m *history.Machine) bool {
 	if m.Installed(p.r.Name).Number == 0 || p.belongs(m) || !p.knowsPlaceOf(m) || keepsLost(p.r, m, nil) {
 		return false
 	}
+	if isLeftBehind(p.r, m, p.FormerName) { // fleet rename warns instead
+		return false
+	}
 	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
 		removes := history.IsOrderOf(o, p.r.Name) && o.Release.Removes()
 		return removes && (releasestate.IsOpen(&o) || (releasestate.HasFailed(&o) && !p.Failed))

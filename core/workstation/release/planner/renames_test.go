@@ -3,6 +3,7 @@ package planner
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 )
 
@@ -36,5 +37,20 @@ func TestSecretsFollowRandomRenames(t *testing.T) { // R53
 			}
 			ref.checkSync()
 		})
+	}
+}
+
+func TestRenameWarnsInsteadOfRemovingRelease(t *testing.T) { // R53
+	tm := newTeam()
+	tm.play("own-id; publish v1 a; install; rename a x") // the stories do not follow renames, like a version without IDs
+	m := tm.machine("x")
+	if warning := RenameWarning(tm.r, m, "a"); !strings.Contains(warning, "publish it again") {
+		t.Errorf("got the warning %q", warning)
+	}
+	if decisions := New(tm.r, Request{FormerName: "a"}).Decide(m); len(decisions) > 0 {
+		t.Errorf("the rename decides %v", decisions)
+	}
+	if did := tm.play("sync"); did != "x leaves" {
+		t.Errorf("a later sync does %q", did)
 	}
 }

@@ -1,0 +1,53 @@
+package history_test
+
+import (
+	"fmt"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+)
+
+func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		selection  string
+		first      string // the new names of the machines a and b
+		second     string
+		replacedBy string // the label of the first machine
+		withoutIDs bool
+		newEntries bool
+		want       string
+	}{
+		"unchanged":            {selection: "/a", first: "a", second: "b", want: "a: [a]"},
+		"renamed":              {selection: "/a", first: "x", second: "b", want: "x: [x]"},
+		"former name is taken": {selection: "/a", first: "x", second: "a", want: "a x: [x a]"},
+		"exception":            {selection: "//a", first: "x", second: "b", want: "all except x: [b]"},
+		"pattern":              {selection: "/a*", first: "x", second: "b", want: "a*: []"},
+		"replaced":             {selection: "/a", first: "old", second: "a", replacedBy: "a", want: "a: [a]"},
+		"replacement renamed":  {selection: "/a", first: "old", second: "x", replacedBy: "x", want: "x: [x]"},
+		"older publisher":      {selection: "/a", first: "x", second: "b", withoutIDs: true, want: "a: []"},
+		"entries keep names":   {selection: "/a", first: "x", second: "b", newEntries: true, want: "a: []"},
+	} {
+		first, second := &history.Machine{ID: "m_1", Name: "a"}, &history.Machine{ID: "m_2", Name: "b"}
+		r := &history.Release{Name: "till", Rights: historytest.Rights, Machines: []*history.Machine{first, second}}
+		body := history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: selection(c.selection)}
+		v, err := r.NewRevision("v1", "member", &body, historytest.Now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first.Name, second.Name = c.first, c.second
+		if c.replacedBy != "" {
+			first.Labels = map[string]string{"replaced-by": c.replacedBy}
+		}
+		if c.withoutIDs {
+			body.MachineIDs = nil
+		}
+		v.NewEntries = c.newEntries
+		r.SetBody(v, body)
+		if got := fmt.Sprintf("%s: %v", v.Selection(), history.NamesOf(history.Filter(r.Machines, v.Selects))); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,36 @@
+package planner
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// isLeftBehind reports whether a machine's version selected it only by its former name, without recording its ID.
+func isLeftBehind(r *history.Release, m *history.Machine, former string) bool {
+	namesFormer := func(part history.Selection) bool { return slices.Contains(part.Names, former) }
+	return slices.ContainsFunc(r.Versions(), func(v *history.Revision) bool {
+		isInstalled := v.Content != nil && v.Mark().Number == m.Installed(r.Name).Number
+		return isInstalled && !v.Selects(m) && slices.ContainsFunc(v.Selection().Parts(), namesFormer)
+	})
+}
+
+// RenameWarning explains how a machine that was just renamed can still lose a release. It returns "" if it cannot.
+func RenameWarning(r *history.Release, m *history.Machine, former string) string {
+	if isLeftBehind(r, m, former) {
+		return fmt.Sprintf("warning: %s was published for the name %s, so the next fleet release sync removes it from %s; to keep it, publish it again for the new name",
+			r.Name, former, m.Name)
+	}
+	v := r.Candidates().Assign(m).Latest
+	if v == nil || v.Content == nil {
+		return ""
+	}
+	for name, id := range v.Content.MachineIDs {
+		if id == m.ID && name != m.Name {
+			return fmt.Sprintf("warning: %s was published for the name %s, so a sync by an older fleet would remove it from %s; upgrade fleet on every workstation",
+				r.Name, name, m.Name)
+		}
+	}
+	return ""
+}
