@@ -67,7 +67,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
 	catchUp.Labels = &req
 	catchUp.DryRun = selection.DryRun
-	defer l.noteWaiting(ctx, c.Call, machines)
+	defer l.noteOpenOrders(ctx, c.Call, machines)
 	if selection.DryRun {
 		if err := checkMayLabel(c, plane); err != nil {
 			return err

@@ -53,26 +53,49 @@ func noteFirstUse(c *command.Call, plane *localstate.Plane, key string) {
 	c.Notef("fleet: %s", planner.OlderProgramsNote(mistake))
 }
 
-// noteWaiting lists the waiting orders to which a new window or freeze does not apply.
-func (l *labelling) noteWaiting(ctx context.Context, c *command.Call, machines []lookup.Machine) {
-	if ctx.Err() != nil || !slices.ContainsFunc(changeLabels, func(key string) bool { return l.req.Set[key] != "" }) {
+// noteOpenOrders lists the orders that the change cannot stop, and those that the plane now holds.
+func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machines []lookup.Machine) {
+	if ctx.Err() != nil || !l.plane.Team().Mode().HasChain() {
 		return
 	}
 	labelled := map[string]bool{}
 	for _, m := range machines {
 		labelled[m.ID] = true
 	}
-	var names []string
-	err := batch.NewResults(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
-		if labelled[o.Machine] && (o.Release == nil || l.catchUp.Skip) {
-			names = append(names, phrase.OrderName(o))
+	restricts := slices.ContainsFunc(changeLabels, func(key string) bool { return l.req.Set[key] != "" })
+	skipsSync := l.catchUp.Skip && !l.catchUp.DryRun
+	var claimed, held, unaffected []string
+	classify := func(o wire.OrderRecord, _ int) error {
+		switch isRelease := o.Release != nil; {
+		case !labelled[o.Machine], o.Meeting:
+		case o.State != wire.OrderWaiting:
+			if isRelease || restricts {
+				claimed = append(claimed, phrase.OrderName(o))
+			}
+		case skipsSync && releasestate.IsHeldAsOutdated(o):
+			held = append(held, phrase.OrderName(o))
+		case restricts && (!isRelease || skipsSync):
+			unaffected = append(unaffected, phrase.OrderName(o))
 		}
 		return nil
-	})
-	if err != nil {
-		c.Notef("fleet: warning: cannot list the waiting orders: %s", err)
 	}
-	if len(names) > 0 {
-		c.Notef("fleet: the label does not change these waiting orders: %s; fleet order cancel ends one", phrase.Names(names))
+	states := []string{wire.OrderClaimed, wire.OrderRunning}
+	if restricts || skipsSync {
+		states = slices.Insert(states, 0, wire.OrderWaiting) // in the order in which they advance, so that none is missed
+	}
+	for _, state := range states {
+		if err := batch.NewResults(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: state}, classify); err != nil {
+			c.Notef("fleet: warning: cannot list the open orders: %s", err)
+			break
+		}
+	}
+	if len(claimed) > 0 {
+		c.Notef("fleet: warning: these orders were already claimed, so the label cannot stop them: %s", phrase.Names(slices.Compact(slices.Sorted(slices.Values(claimed)))))
+	}
+	if len(held) > 0 {
+		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.Names(held))
+	}
+	if len(unaffected) > 0 {
+		c.Notef("fleet: the label does not change these waiting orders: %s; use fleet order cancel to cancel one", phrase.Names(unaffected))
 	}
 }
