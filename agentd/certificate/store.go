@@ -159,7 +159,10 @@ func (s *Store) Due(h *KeyPair, now time.Time, plane string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	life := h.Expires.Sub(h.IssuedAt)
-	return h.TLS == nil || h == s.spoilt || h.Plane != plane || now.Before(h.IssuedAt.Add(-early)) || !now.Before(h.IssuedAt.Add(time.Duration(float64(life)*h.at)))
+	unusable := h.TLS == nil || h == s.spoilt || h.Plane != plane
+	notYetValid := now.Before(h.IssuedAt.Add(-early))
+	renewAt := h.IssuedAt.Add(time.Duration(float64(life) * h.at))
+	return unusable || notYetValid || !now.Before(renewAt)
 }
 
 // Tried records that a test connection with the staged key h has succeeded.

@@ -111,7 +111,9 @@ func (l *Loop) worker(ctx context.Context) {
 			}
 		}
 		now, off := l.Store.Status(), l.ClockProblem()
-		if l.Changed != nil && (now.State != state.State || now.Problem != state.Problem || now.Refused != state.Refused || (off == "") != (problem == "")) {
+		statusChanged := now.State != state.State || now.Problem != state.Problem || now.Refused != state.Refused
+		clockChanged := (off == "") != (problem == "")
+		if l.Changed != nil && (statusChanged || clockChanged) {
 			l.Changed()
 		}
 		state, problem = now, off

@@ -100,7 +100,10 @@ type Credential struct {
 }
 
 func (c *Credential) is(o *Credential) bool {
-	return c != nil && o != nil && c.Machine == o.Machine && c.Generation == o.Generation && c.Secret.Digest() == o.Secret.Digest()
+	if c == nil || o == nil {
+		return false
+	}
+	return c.Machine == o.Machine && c.Generation == o.Generation && c.Secret.Digest() == o.Secret.Digest()
 }
 
 // file is the JSON form of a Credential. The digest detects a file that is valid JSON but was
@@ -137,7 +140,8 @@ func decode(b []byte) (*Credential, error) {
 		return nil, errDamaged
 	}
 	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.Of(f.Secret), Answers: f.Answers}
-	if f.Schema != fileSchema || !wire.IsMachineID(f.Machine) || f.Generation < 1 || c.Secret.Empty() || c.Secret.Digest().Hex() != f.Digest {
+	validHeader := f.Schema == fileSchema && wire.IsMachineID(f.Machine) && f.Generation >= 1
+	if !validHeader || c.Secret.Empty() || c.Secret.Digest().Hex() != f.Digest {
 		return nil, errDamaged
 	}
 	return c, nil

@@ -66,7 +66,8 @@ func plain(s string) bool {
 
 func checkPlane(p wire.CredentialPlane) error {
 	u, err := url.Parse(p.URL)
-	if err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	isHTTPS := err == nil && u.Scheme == "https" && u.Host != ""
+	if !isHTTPS || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return errors.New("the plane's URL is not https://HOST[:PORT]")
 	}
 	if p.URLVersion < 0 || p.TrustVersion < 0 {

@@ -153,7 +153,11 @@ func (s *Store) reload() (lost *Credential) {
 	if c := loaded[current]; c != nil {
 		for _, i := range []slot{next, previous, lasting} {
 			o := loaded[i]
-			if o != nil && (o.Machine != c.Machine || i == next && o.Generation <= c.Generation || i != next && o.Generation > c.Generation) {
+			if o == nil {
+				continue
+			}
+			isLater := o.Generation > c.Generation // only the next credential may be
+			if o.Machine != c.Machine || isLater != (i == next) {
 				damaged[i], loaded[i] = names[i]+": its machine ID or generation does not match the file "+CurrentFile, nil
 			}
 		}
@@ -314,7 +318,9 @@ func (s *Store) Confirmed(machine string, generation int64, key string, at time.
 // confirmLocked replaces the machine record with r, after filling in r.Since and r.NoLab.
 func (s *Store) confirmLocked(r Record) {
 	r.NoLab, r.Since = s.noLab, r.At
-	if old := s.record; old != nil && old.Machine == r.Machine && old.Generation == r.Generation && old.Key == r.Key && !old.Since.IsZero() && old.Since.Before(r.At) {
+	old := s.record
+	sameCredential := old != nil && old.Machine == r.Machine && old.Generation == r.Generation && old.Key == r.Key
+	if sameCredential && !old.Since.IsZero() && old.Since.Before(r.At) {
 		r.Since = old.Since
 	}
 	s.state, s.record = wire.CredentialOK, &r

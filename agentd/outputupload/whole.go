@@ -18,7 +18,8 @@ func (j *job) replaceParts(ctx context.Context, stored *outputspool.Stored) {
 	builtIn := t.Depot.Token != ""
 	savesHalf := depot.Cost(size) <= (t.UsedBytes+depot.Cost(0))/2
 	hasAll := stored.State().Oldest == 0 && stored.State().End == size
-	if !builtIn || t.Next.Number == 0 || size > maxWhole || !savesHalf || !hasAll {
+	worthwhile := t.Next.Number != 0 && size <= maxWhole && savesHalf
+	if !builtIn || !worthwhile || !hasAll {
 		return
 	}
 	if err := j.sendWhole(ctx, stored, size); err != nil {

@@ -29,7 +29,8 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	for {
 		nc, err := hello(ctx, r)
 		absent := errors.Is(err, fs.ErrNotExist)
-		if err == nil || !absent && !errors.Is(err, syscall.ECONNREFUSED) && !hungUp(err) || shim.StateOf(dir) != shim.Alive {
+		notListening := absent || errors.Is(err, syscall.ECONNREFUSED) || hungUp(err)
+		if err == nil || !notListening || shim.StateOf(dir) != shim.Alive {
 			return nc, err
 		}
 		if absent && !asked {

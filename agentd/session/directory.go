@@ -134,7 +134,12 @@ func (m *Manager) makeDirInReserve(r record) (dir string, ok bool) {
 // reports zero total blocks or inodes.
 func nearlyFull(dir string) bool {
 	var st unix.Statfs_t
-	return unix.Statfs(dir, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes)
+	if unix.Statfs(dir, &st) != nil {
+		return false
+	}
+	fewBytes := st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes
+	fewInodes := st.Files > 0 && st.Ffree < neededInodes
+	return fewBytes || fewInodes
 }
 
 func (m *Manager) makeDirIn(parent string, r record) (string, error) {

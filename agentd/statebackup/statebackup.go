@@ -113,11 +113,14 @@ func examine(data string, file File) (f finding, err error) {
 		return f, err
 	}
 	now, was := f.original, f.copy
-	intact := now != nil && file.Valid(now.Content) && (was == nil || !now.flippedFrom(was) && !now.cutFrom(was))
+	valid := now != nil && file.Valid(now.Content)
+	corrupted := valid && was != nil && (now.flippedFrom(was) || now.cutFrom(was))
+	intact := valid && !corrupted
 	switch {
 	case intact:
 		now.Witnesses = witnesses
-		if was == nil || !bytes.Equal(now.Content, was.Content) || now.Inode != was.Inode || now.Born != was.Born || now.Witnesses != was.Witnesses {
+		sameFile := was != nil && now.Inode == was.Inode && now.Born == was.Born
+		if !sameFile || !bytes.Equal(now.Content, was.Content) || now.Witnesses != was.Witnesses {
 			f.action = refresh
 		}
 	case was == nil:

@@ -173,7 +173,9 @@ func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) e
 		return overflow{wire.OverflowChanged}
 	default:
 		var err error
-		if there, thereDir, err = l.exists(n, x.name); err != nil || paired && !back && there && (dir || thereDir) {
+		there, thereDir, err = l.exists(n, x.name)
+		reappeared := paired && !back && there
+		if err != nil || (reappeared && (dir || thereDir)) {
 			return overflow{wire.OverflowChanged}
 		}
 	}

@@ -44,7 +44,9 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	a, err := op.env.Plane.Admit(ctx, request)
 	// A machine that moves back from another plane may still have an old record at this plane, but no longer has the
 	// matching credential. Replace that record.
-	if err == nil && op.opts.Replace && a.Status == wire.AdmitLiving && was.Machine != "" && was.Machine != a.Machine && was.Plane != op.env.PlaneURL {
+	fromOtherPlane := was.Machine != "" && was.Plane != op.env.PlaneURL
+	hasOldRecord := err == nil && a.Status == wire.AdmitLiving && was.Machine != a.Machine
+	if op.opts.Replace && fromOtherPlane && hasOldRecord {
 		if _, err := op.env.Plane.Delete(ctx, a.Machine); err != nil {
 			return false, "", err
 		}

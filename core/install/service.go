@@ -68,9 +68,10 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 			WithHint("fleet start %s", inst.Machine)
 	}
 	running := reg.Before.State == sdk.StateRunning
+	wasReplaced := op.former != "" || moved
 	// "stale" means that the running agentd needs a restart. For example, an earlier install may have been
 	// interrupted after it made the new version current, so that agentd still runs the former version.
-	stale := running && (op.former != "" || moved || !inst.RunsVersion(ctx, op.version) || op.missesCredential(ctx))
+	stale := running && (wasReplaced || !inst.RunsVersion(ctx, op.version) || op.missesCredential(ctx))
 	switch {
 	case op.trial:
 		note, err := op.startTrial(ctx, s, renamed)

@@ -51,7 +51,8 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 	platform := goos + "/" + goarch
 	for _, f := range found {
 		e := f.Entry
-		if f.Own || f.Kind == sdk.KindTransport || e.File == "" || f.State == StateShadowed || !e.Description.ActsOn(goos, goarch) {
+		isActiveFile := e.File != "" && f.State != StateShadowed
+		if f.Own || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
 			continue
 		}
 		if newer := newerShadowed(found, f); newer != nil {

@@ -126,7 +126,8 @@ func (c *Catalog) canKeep() bool {
 		return false
 	}
 	st, err := os.Lstat(c.KeepDir)
-	return err == nil && st.IsDir() && st.Mode().Perm()&0o077 == 0 && onlyOursDir(c.KeepDir) == nil && onlyOurs(c.KeepDir) == nil
+	isPrivateDir := err == nil && st.IsDir() && st.Mode().Perm()&0o077 == 0
+	return isPrivateDir && onlyOursDir(c.KeepDir) == nil && onlyOurs(c.KeepDir) == nil
 }
 
 // keptImage returns the plugin's copy in KeepDir. It writes the copy only if there is no intact one.

@@ -139,7 +139,7 @@ func printed(b []byte) string {
 			switch {
 			case c == '%':
 				out.WriteString("%%")
-			case c == '\n' || c >= ' ' && c < 0x7f && c != '\'' && c != '\\' && c != '-': // printf would take a leading dash for an option
+			case c == '\n', c >= ' ' && c < 0x7f && !strings.ContainsRune(`'\-`, rune(c)): // printf would take a leading dash for an option
 				out.WriteByte(c)
 			default:
 				fmt.Fprintf(&out, `\%03o`, c)

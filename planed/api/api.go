@@ -272,7 +272,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	}
 	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
 	// POST requests that only read are exempt too.
-	onlyReads := rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathEvents || rt.Path == wire.PathOrderSupport || rt.Path == wire.PathBatchLookup
+	readingPosts := []string{wire.PathResolve, wire.PathEvents, wire.PathOrderSupport, wire.PathBatchLookup}
+	onlyReads := rt.Method == http.MethodGet || slices.Contains(readingPosts, rt.Path)
 	if !onlyReads && rt.Path != wire.PathLogout {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {

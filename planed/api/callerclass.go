@@ -45,7 +45,8 @@ func (a *API) width(class callerClass) int64 {
 // includes certificate requests, because some machines need a new certificate before they can check. It
 // excludes failures that a client can cause by disconnecting or sending slowly.
 func lostCheck(rt *Route, c *call, err error) bool {
-	return (rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate) && (c.machine || err == errCutOff) && c.ctx().Err() == nil
+	isCheckIn := rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate
+	return isCheckIn && (c.machine || err == errCutOff) && c.ctx().Err() == nil
 }
 
 // ShedConnection records that the plane has closed a machine's connection because of overload.

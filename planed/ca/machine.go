@@ -38,7 +38,8 @@ func TrustDomain(plane string) string {
 		return "fleet"
 	}
 	clean := func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '.' || r == '-' || r == '_' {
+		lowerOrDigit := (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9')
+		if lowerOrDigit || r == '.' || r == '-' || r == '_' {
 			return r
 		}
 		return '-'

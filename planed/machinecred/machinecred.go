@@ -121,7 +121,8 @@ const (
 // authentication.
 func (r *Row) Judge(presented secret.Digest) Standing {
 	s := r.judge(presented)
-	if !r.Keys.Mtls || s == Unknown || s == Revoked || s == Next && r.Keys.Toward == Bearer {
+	movesToBearer := s == Next && r.Keys.Toward == Bearer
+	if !r.Keys.Mtls || s == Unknown || s == Revoked || movesToBearer {
 		return s
 	}
 	return Barred

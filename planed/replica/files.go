@@ -137,7 +137,10 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 	}
 	var unusable error
 	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(r *filesRecord) bool {
-		ahead := r.Current == nil || had.Number > r.Edition.Number || had == r.Edition && (rotated || !r.revertedBy(local))
+		ahead := r.Current == nil || had.Number > r.Edition.Number
+		if !ahead && had == r.Edition {
+			ahead = rotated || !r.revertedBy(local)
+		}
 		if !ahead || local.equal(r.Current) {
 			return false
 		}

@@ -276,7 +276,8 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	run := s.Run // copied, because after a timeout the callback may still run while s is overwritten
 	s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
-		if !now.Running() || !now.Run.StartedAt.Equal(run.StartedAt) || now.Run.Step != step || now.Run.Back != back ||
+		sameRun := now.Running() && now.Run.StartedAt.Equal(run.StartedAt)
+		if !sameRun || now.Run.Step != step || now.Run.Back != back ||
 			!slices.Equal(now.Run.Leave, run.Leave) {
 			return nil, nil
 		}

@@ -113,7 +113,8 @@ func (s *State) Moved(version int64) bool {
 	if version == s.Target() {
 		return true
 	}
-	return s.Running() && s.Run.Back && (s.Run.Drill || !s.Run.ToSigned.IsZero()) && version < s.Run.To
+	goesBack := s.Running() && s.Run.Back
+	return goesBack && (s.Run.Drill || !s.Run.ToSigned.IsZero()) && version < s.Run.To
 }
 
 // Retiring returns the version that the plane will soon refuse, or 0. The plane

@@ -64,7 +64,8 @@ func (s *server) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists(re
 // leftRecoveryKey returns the key that an interrupted first run has written.
 func (s *server) leftRecoveryKey() (key backup.RecoveryKey, found bool) {
 	info, err := os.Lstat(s.RecoveryKey)
-	if err != nil || s.NewRecoveryKey || info.Mode() != 0o600 || ownerOf(info).Uid != 0 && int(ownerOf(info).Uid) != s.InviteUID {
+	trustedOwner := err == nil && (ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteUID)
+	if !trustedOwner || s.NewRecoveryKey || info.Mode() != 0o600 {
 		return key, false
 	}
 	key, err = readRecoveryKey(s.RecoveryKey)

@@ -82,7 +82,9 @@ func (u *URL) Own() []string { return u.now.Load().own }
 func hostOf(url string) string { return strings.TrimPrefix(url, "https://") }
 
 func sameHost(a, b string) bool {
-	return b != "" && (len(a) == len(b) && strings.EqualFold(a, b) || len(a) == len(b)+4 && strings.EqualFold(a, b+":443"))
+	same := len(a) == len(b) && strings.EqualFold(a, b)
+	addsDefaultPort := len(a) == len(b)+4 && strings.EqualFold(a, b+":443")
+	return b != "" && (same || addsDefaultPort)
 }
 
 // Judge reports whether the host name in a machine's request belongs to a URL that is retiring, or to

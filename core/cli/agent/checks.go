@@ -78,7 +78,10 @@ func printChecks(one *fanout.One, doc wire.HealthChecks) {
 // orByOrder adds to an error the way that needs no connection to the machine.
 func orByOrder(err error, machine string) error {
 	f := fault.Of(err)
-	if err == nil || f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted || f.Hint == localstate.LimitedKeyHint {
+	if err == nil {
+		return nil
+	}
+	if f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted || f.Hint == localstate.LimitedKeyHint {
 		return err
 	}
 	order := command.Quote("fleet", "run", machine, "--", "sh", "-c", `"$FLEET_AGENTD" health`)

@@ -125,7 +125,9 @@ func groupsOf(m wire.Machine) (groups []string) {
 // underscores, and no digit at the start.
 func groupName(key, value string) string {
 	name := strings.Map(func(c rune) rune {
-		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' {
+		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+		digit := c >= '0' && c <= '9'
+		if letter || digit {
 			return c
 		}
 		return '_'

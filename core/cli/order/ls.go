@@ -163,7 +163,8 @@ const terminalOrders = 50
 
 // limitFor returns how many orders the list has at most, or 0.
 func (opts *listOptions) limitFor(c *command.Call) int {
-	if opts.limitSet || opts.watch || opts.batchSet || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
+	forTerminal := !c.WantsJSON() && command.IsTerminal(c.Stdout)
+	if opts.limitSet || opts.watch || opts.batchSet || !forTerminal {
 		return opts.limit
 	}
 	return terminalOrders

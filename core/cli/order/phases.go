@@ -48,13 +48,15 @@ func (o *phaseOptions) flags() command.Flags {
 }
 
 func (o *phaseOptions) given() bool {
-	return o.verifySet || o.undoSet || o.withinSet || o.soakSet || o.reboot
+	hasScript := o.verifySet || o.undoSet
+	hasDuration := o.withinSet || o.soakSet
+	return hasScript || hasDuration || o.reboot
 }
 
 // check rejects bad values. "repair" is the value of --repair.
 func (o *phaseOptions) check(repair bool) error {
 	switch {
-	case o.verifySet && (o.verify == "" || o.verify == "-"), o.undoSet && (o.undo == "" || o.undo == "-"):
+	case o.verifySet && namesNoFile(o.verify), o.undoSet && namesNoFile(o.undo):
 		return fault.Usagef("--verify and --undo need a file name")
 	case o.within < time.Second:
 		return fault.Usagef("--within must be at least 1s")
@@ -108,3 +110,5 @@ func wholeSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / 
 func (o *orderOptions) batchPacing(machines int) wire.Pacing {
 	return o.pacing.Value(machines, o.phases.given())
 }
+
+func namesNoFile(value string) bool { return value == "" || value == "-" }

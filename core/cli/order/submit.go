@@ -73,7 +73,10 @@ the command did not run or fleet itself failed.`,
 // ownFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
 func (opts *runOptions) ownFailure(err error) error {
 	f := fault.Of(err)
-	if err == nil || !opts.wait || errors.As(err, new(*command.Exit)) || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
+	if err == nil || !opts.wait {
+		return err
+	}
+	if errors.As(err, new(*command.Exit)) || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
 		return err
 	}
 	f.Exit = fault.ExecFailure

@@ -198,7 +198,8 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 // that tells them to return to the old URL or root certificate.
 func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error {
 	r, err := current()
-	if err != nil || r.State != wire.RotationRunning || r.Back || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
+	runsForward := err == nil && r.State == wire.RotationRunning && !r.Back
+	if !runsForward || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
 		return err // either no signature is needed, or the plane will refuse the abort and explain why
 	}
 	// The plane reports the old value, and a compromised plane could substitute a different host or root.

@@ -148,7 +148,8 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 		}
 	}
 	keep := r.keepReleases
-	if len(good) > 0 && !r.keepSet && !r.Distrust && c.Interactive() && !c.WantsJSON() {
+	canAsk := c.Interactive() && !c.WantsJSON()
+	if len(good) > 0 && !r.keepSet && !r.Distrust && canAsk {
 		if keep, err = c.Confirm(ctx, "Keep "+strings.Join(good, ", ")+", with you as the author (yes/no)? "); err != nil {
 			return err
 		}

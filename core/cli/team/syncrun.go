@@ -91,7 +91,8 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	opts.OrOrder.On = true
 	opts.OrOrder.Batch = wire.NewTeamSyncID()
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
-	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !s.begun && !machines.DryRun && ctx.Err() == nil {
+	canContinue := !s.begun && !machines.DryRun && ctx.Err() == nil
+	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && canContinue {
 		s.withoutPlane(ctx)
 		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}

@@ -63,7 +63,8 @@ func (c *Client) signature(ctx context.Context, what wire.Change, path string, t
 	defer s.mu.Unlock()
 	// A signature is reused only for machine transfers: their signed path omits the machine ID, so one signature can
 	// cover several machines. For all other changes, the signed path equals the request path.
-	if what.Path != path && what == s.of && (s.touch || !touch) && time.Since(s.at) < reusable {
+	touchSuffices := s.touch || !touch
+	if what.Path != path && what == s.of && touchSuffices && time.Since(s.at) < reusable {
 		return s.header, nil
 	}
 	at := time.Now()

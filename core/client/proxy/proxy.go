@@ -51,8 +51,9 @@ func Parse(text secret.Text) (*url.URL, error) {
 		s = "http://" + s
 	}
 	u, err := url.Parse(s)
+	valid := err == nil && len(s) <= MaxText && defaultPorts[u.Scheme] != "" && u.Hostname() != ""
 	// An @ after the host means that url.Parse has mistaken part of the user or password for the host.
-	if err != nil || len(s) > MaxText || defaultPorts[u.Scheme] == "" || u.Hostname() == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+	if !valid || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil, errURL
 	}
 	port := cmp.Or(u.Port(), defaultPorts[u.Scheme])

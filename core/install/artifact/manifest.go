@@ -174,7 +174,7 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 			return bad("invalid file name %q", f.Path)
 		case i > 0 && m.Files[i-1].Path >= f.Path:
 			return bad("the files are not sorted: %q is out of order", f.Path)
-		case f.Link == "" && (!isHash(f.SHA256) || f.Size < 0 || f.Mode&^0o777 != 0 || f.Mode&0o022 != 0):
+		case f.Link == "" && (!isHash(f.SHA256) || f.Size < 0 || f.Mode&^0o755 != 0):
 			return bad("invalid hash, size or mode for file %q", f.Path)
 		case f.Link != "" && (f.SHA256 != "" || f.Size != 0 || f.Mode != 0):
 			return bad("the link %q must not have a hash, size or mode", f.Path)

@@ -69,7 +69,8 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	if err := f.Parse(args); err != nil {
 		return 2
 	}
-	if f.NArg() > 0 || !filepath.IsAbs(o.dirs.Data) || !filepath.IsAbs(o.dirs.Runtime) || o.scope != agentpath.User && o.scope != agentpath.System {
+	validScope := o.scope == agentpath.User || o.scope == agentpath.System
+	if f.NArg() > 0 || !filepath.IsAbs(o.dirs.Data) || !filepath.IsAbs(o.dirs.Runtime) || !validScope {
 		fmt.Fprintln(stderr, "usage: register --data DIR --runtime DIR --scope user|system [--manager NAME] [--check]")
 		return 2
 	}

@@ -52,7 +52,8 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 	conn := w.live()
 	route := w.route
 	trust := w.trust
-	unused := s.Idle > 0 && w.clients == 0 && w.busy == 0 && w.attempt == nil && time.Since(w.used) > s.Idle
+	inUse := w.clients != 0 || w.busy != 0 || w.attempt != nil
+	unused := s.Idle > 0 && !inUse && time.Since(w.used) > s.Idle
 	for _, g := range w.agents {
 		g.refresh()
 	}

@@ -193,7 +193,9 @@ func parseServers(words []string) (*Servers, error) {
 	depot, depotErr := wire.PlaneURL(valueOf(words, wordDepot))
 	s := &Servers{Plane: plane, CAPin: valueOf(words, wordCAPin), Depot: depot, DepotPin: valueOf(words, wordDepotPin),
 		DepotSecret: secret.Of(valueOf(words, wordDepotSecret))}
-	if planeErr != nil || depotErr != nil || !isPin(s.CAPin) || !isPin(s.DepotPin) || s.DepotSecret.Empty() {
+	validPlane := planeErr == nil && isPin(s.CAPin)
+	validDepot := depotErr == nil && isPin(s.DepotPin) && !s.DepotSecret.Empty()
+	if !validPlane || !validDepot {
 		return nil, errMalformed
 	}
 	return s, nil

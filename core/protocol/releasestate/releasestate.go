@@ -97,12 +97,19 @@ func IsOpen(o *wire.OrderRecord) bool { return o != nil && !wire.OrderEnded(o.St
 // HasFailed reports whether only a person should decide to repeat an order. One that the plane has cancelled after other
 // failures counts too, or each sync would try the version on one more machine. o may be nil.
 func HasFailed(o *wire.OrderRecord) bool {
-	return o != nil && (o.Failed() && !HasExpired(o) || o.Code == wire.OrderBatchFailed || o.MayHaveRun())
+	if o == nil {
+		return false
+	}
+	return (o.Failed() && !HasExpired(o)) || o.Code == wire.OrderBatchFailed || o.MayHaveRun()
 }
 
 // HasExpired reports whether the plane or the machine has found the order or its entry too old. o may be nil.
 func HasExpired(o *wire.OrderRecord) bool {
-	return o != nil && (o.State == wire.OrderExpired || o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderEntryOlder))
+	if o == nil {
+		return false
+	}
+	refusedAsOld := o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderEntryOlder)
+	return o.State == wire.OrderExpired || refusedAsOld
 }
 
 // IsOutdated reports whether fleet has cancelled the order because it no longer applied. o may be nil.

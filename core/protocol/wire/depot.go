@@ -67,7 +67,8 @@ func (d *OrderDepot) valid() bool {
 	validPaths := len(d.Fetch) <= MaxOrderFetch && !slices.ContainsFunc(d.Fetch, noPath)
 	forBucket := d.Form != nil || d.Puts != nil
 	oneRight := (d.Token != "") != forBucket && (d.Form == nil || d.Puts == nil)
-	return hasReaders && validPaths && d.URL != "" && oneRight && !d.Until.IsZero()
+	validAccess := d.URL != "" && oneRight && !d.Until.IsZero()
+	return hasReaders && validPaths && validAccess
 }
 
 // Content returns the part that says what the order does, or nil if the depot only gets the output. The rest differs

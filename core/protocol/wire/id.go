@@ -64,7 +64,7 @@ func checkWord(s string) error {
 	}
 	for i := 0; i < len(s); i++ {
 		c := s[i]
-		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-') {
+		if !alnum(c) && c != '.' && c != '_' && c != '-' {
 			return ErrName
 		}
 	}

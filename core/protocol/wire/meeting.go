@@ -42,10 +42,14 @@ func (MeetingPlace) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[meeting place]
 // validMeeting reports whether an order with a meeting asks for nothing else.
 func (o *Order) validMeeting() bool {
 	m := o.Meeting
-	complete := m.Place.URL != "" && m.Place.Pin != "" && m.Place.Name != "" && m.Place.Token != "" && m.Key != "" && len(m.Authority) == 32 && !m.Until.IsZero()
+	hasPlace := m.Place.URL != "" && m.Place.Pin != "" && m.Place.Name != "" && m.Place.Token != ""
+	complete := hasPlace && m.Key != "" && len(m.Authority) == 32 && !m.Until.IsZero()
 	named := m.Person == "" || CheckName(m.Person) == nil
-	runsCommand := len(o.Argv) != 1 || o.Argv[0] != MeetingVerb || len(o.Env)+len(o.Input)+len(o.Script) > 0 || o.Workspace != "" || o.Dir != ""
-	return complete && named && o.Repair && !runsCommand && o.Depot == nil && o.Phases == nil && o.Each == nil
+	onlyMeets := len(o.Argv) == 1 && o.Argv[0] == MeetingVerb
+	hasContext := len(o.Env)+len(o.Input)+len(o.Script) > 0 || o.Workspace != "" || o.Dir != ""
+	hasExtras := o.Depot != nil || o.Phases != nil || o.Each != nil
+	asksForMore := !onlyMeets || hasContext || hasExtras
+	return complete && named && o.Repair && !asksForMore
 }
 
 // MeetingPlan is what agentd writes to the standard input of the process that holds a meeting.

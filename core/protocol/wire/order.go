@@ -120,7 +120,9 @@ func IsOrderID(s string) bool {
 }
 
 func alnum(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
+	letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+	digit := c >= '0' && c <= '9'
+	return letter || digit
 }
 
 // Text returns the text that the person signs.
@@ -161,7 +163,9 @@ func ParseOrder(text []byte) (*Order, error) {
 // Check returns an error unless every field is valid.
 func (o *Order) Check() error {
 	switch {
-	case o.Schema != SchemaOrderText || !IsMachineID(o.Machine) || o.Audience == "" || o.Recipient == "" || o.SignedAt.IsZero():
+	case o.Schema != SchemaOrderText || o.SignedAt.IsZero():
+		return errOrder
+	case !IsMachineID(o.Machine) || o.Audience == "" || o.Recipient == "":
 		return errOrder
 	case !IsOrderID(o.ID):
 		return errOrderID
@@ -202,7 +206,8 @@ func (o *Order) Check() error {
 
 // NeedsBatches reports whether only an agent with FeatureBatches understands the order.
 func (o *Order) NeedsBatches() bool {
-	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero() || o.Depot != nil || o.Phases != nil
+	isScheduled := o.InTurn || o.Repair || !o.NotBefore.IsZero()
+	return isScheduled || len(o.Script) > 0 || o.Depot != nil || o.Phases != nil
 }
 
 // BringsFiles reports whether the command gets a directory $FLEET_FILES.

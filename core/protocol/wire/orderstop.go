@@ -53,7 +53,8 @@ func ParseOrderStop(text []byte) (*OrderStop, error) {
 }
 
 func (s *OrderStop) check() error {
-	if s.Schema != SchemaStopText || !IsOrderID(s.Order) || !IsMachineID(s.Machine) || s.Audience == "" || s.SignedAt.IsZero() {
+	hasTarget := IsOrderID(s.Order) && IsMachineID(s.Machine) && s.Audience != ""
+	if s.Schema != SchemaStopText || !hasTarget || s.SignedAt.IsZero() {
 		return errStop
 	}
 	return nil

@@ -24,7 +24,8 @@ func (p MachinePlugin) Valid() bool {
 func IsMachinePluginName(s string) bool {
 	kind, name, _ := strings.Cut(s, "-")
 	plain := strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
-	return (kind == "probe" || kind == "service") && name != "" && len(name) <= 32 && plain
+	runsOnMachine := kind == "probe" || kind == "service"
+	return runsOnMachine && name != "" && len(name) <= 32 && plain
 }
 
 // PluginList returns the names and versions of the plugins, separated by commas.

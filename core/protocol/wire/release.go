@@ -61,7 +61,8 @@ func CheckReleaseName(name string) error {
 		return errReleaseName
 	}
 	for _, c := range []byte(name) {
-		if (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '_' && c != '-' {
+		lowerOrDigit := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
+		if !lowerOrDigit && c != '_' && c != '-' {
 			return errReleaseName
 		}
 	}
@@ -74,7 +75,7 @@ func CheckReleaseVersion(version string) error {
 		return errReleaseVersion
 	}
 	for _, c := range []byte(version) {
-		if !alnum(c) && c != '.' && c != '_' && c != '+' && c != '-' {
+		if !alnum(c) && strings.IndexByte("._+-", c) < 0 {
 			return errReleaseVersion
 		}
 	}
@@ -178,7 +179,9 @@ func (e *OrderEach) check() error {
 	switch {
 	case e == nil:
 		return nil
-	case e.Name == "" || e.Name == "." || e.Name == ".." || len(e.Name) > maxName || strings.ContainsAny(string(e.Name), "/\x00"):
+	case e.Name == "" || e.Name == "." || e.Name == "..":
+		return errEachName
+	case len(e.Name) > maxName || strings.ContainsAny(string(e.Name), "/\x00"):
 		return errEachName
 	case len(e.Sealed) == 0 || len(e.Sealed) > MaxOrderEach:
 		return errEachSize

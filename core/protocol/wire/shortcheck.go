@@ -69,7 +69,8 @@ func ParseShortCheck(body []byte) (ShortCheck, error) {
 	c.Header.Mark = f.next()
 	c.Header.Clock = f.time()
 	digest, err := base64.RawURLEncoding.AppendDecode(c.Body[:0], []byte(f.next()))
-	if f.failed || err != nil || len(digest) != len(c.Body) || c.Header.Mark != "" && !lowerAlnum(c.Header.Mark, 32) {
+	validMark := c.Header.Mark == "" || lowerAlnum(c.Header.Mark, 32)
+	if f.failed || err != nil || len(digest) != len(c.Body) || !validMark {
 		return ShortCheck{}, errShortCheck
 	}
 	copy(c.Body[:], digest)

@@ -131,7 +131,8 @@ func (s Signer) SameRights(other Signer) bool {
 	a, b := s.Limits, other.Limits
 	runsSame := slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts)
 	reachesSame := slices.Equal(a.Fetch, b.Fetch) && slices.Equal(a.On, b.On) && a.View == b.View
-	return runsSame && reachesSame && a.Until.Equal(b.Until.Time) && a.Files == b.Files && slices.Equal(a.Releases, b.Releases)
+	publishesSame := a.Files == b.Files && slices.Equal(a.Releases, b.Releases)
+	return runsSame && reachesSame && publishesSame && a.Until.Equal(b.Until.Time)
 }
 
 // MaxReportedSigners is the maximum length of CheckBody.Signers.

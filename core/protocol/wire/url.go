@@ -22,8 +22,12 @@ func HostOf(s string) string {
 // (R37).
 func PlaneURL(s string) (string, error) {
 	u, err := url.Parse(strings.TrimSpace(s))
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.Opaque != "" ||
-		(u.Path != "" && u.Path != "/") || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" {
+	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
+		return "", errPlaneURL
+	}
+	hasPath := u.Opaque != "" || (u.Path != "" && u.Path != "/")
+	hasQuery := u.RawQuery != "" || u.ForceQuery
+	if u.User != nil || hasPath || hasQuery || u.Fragment != "" {
 		return "", errPlaneURL
 	}
 	host := strings.ToLower(u.Hostname())

@@ -45,7 +45,9 @@ func parseRequest(data []byte) (r request, err error) {
 		}
 	}
 	switch {
-	case p.short || len(p.rest) > 0 || len(session) < minSession || len(session) > maxSession || kind != msgUserAuthRequest || signed != 1:
+	case p.short || len(p.rest) > 0 || len(session) < minSession || len(session) > maxSession:
+		return r, errNotLogin
+	case kind != msgUserAuthRequest || signed != 1:
 		return r, errNotLogin
 	case serv != service:
 		return r, fmt.Errorf("%w: the service is %q", errNotLogin, serv)

@@ -141,7 +141,9 @@ func isVariable(s string) bool {
 }
 
 func isVariableRune(r rune) bool {
-	return r == '_' || r >= 'A' && r <= 'Z' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9'
+	letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	digit := r >= '0' && r <= '9'
+	return letter || digit || r == '_'
 }
 
 // command expands the tokens in a ProxyCommand. A shell runs the result, so host and user names with shell

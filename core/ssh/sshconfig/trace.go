@@ -63,7 +63,8 @@ func said(words string) []string {
 	for line := range strings.Lines(words) {
 		line = strings.TrimSpace(line)
 		_, debug := cutLevel(line)
-		if line == "" || debug || isVersion(line) || strings.HasPrefix(line, "Pseudo-terminal will not be allocated") || strings.Contains(line, ": terminating, ") {
+		routine := strings.HasPrefix(line, "Pseudo-terminal will not be allocated") || strings.Contains(line, ": terminating, ")
+		if line == "" || debug || isVersion(line) || routine {
 			continue
 		}
 		lines = append(lines, line)

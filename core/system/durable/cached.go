@@ -56,5 +56,6 @@ func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 }
 
 func unchanged(a, b os.FileInfo) bool {
-	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && a.Mode() == b.Mode() && ownerOf(a) == ownerOf(b)
+	sameContent := os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
+	return sameContent && a.Mode() == b.Mode() && ownerOf(a) == ownerOf(b)
 }

@@ -110,7 +110,8 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if len(c.Argv) == 0 || c.Argv[0] == "" || len(c.Stdin) > sdk.MaxStdin {
 		return sdk.Result{}, fmt.Errorf("%w: the command is empty, or its input is too long", sdk.ErrInvalid)
 	}
-	if h.Phase == sdk.PhaseUnconfirmed && (c.AsRoot || len(c.Stdin) > 0 || h.Allows == nil || !h.Allows(c.Argv)) {
+	needsTrust := c.AsRoot || len(c.Stdin) > 0
+	if h.Phase == sdk.PhaseUnconfirmed && (needsTrust || h.Allows == nil || !h.Allows(c.Argv)) {
 		return sdk.Result{}, fmt.Errorf("%w: cannot run %q: until the host key is confirmed, a plugin may run only the commands that it has declared, without root and without input", sdk.ErrDenied, c.Argv)
 	}
 	limit := sdk.ClampRead(c.Limit)

@@ -80,7 +80,9 @@ func CommandLine(words []string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
 		if out[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool {
-			return !strings.ContainsRune("@%+=:,./-_", r) && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')
+			letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+			digit := r >= '0' && r <= '9'
+			return !letter && !digit && !strings.ContainsRune("@%+=:,./-_", r)
 		}) {
 			out[i] = Quote(w)
 		}

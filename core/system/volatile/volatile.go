@@ -76,7 +76,8 @@ func (s system) bootsWithOverlay() bool {
 
 func (m mount) inMemory() bool {
 	ramDisk := strings.HasPrefix(m.source, "/dev/zram") || strings.HasPrefix(m.source, "/dev/ram")
-	return ramDisk || (m.kind == "tmpfs" || m.kind == "ramfs" || m.kind == "rootfs") && m.source != Lasting
+	ramFS := m.kind == "tmpfs" || m.kind == "ramfs" || m.kind == "rootfs"
+	return ramDisk || (ramFS && m.source != Lasting)
 }
 
 // upperDir returns the directory that takes an overlay's changes, or "".

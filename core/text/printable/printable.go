@@ -36,7 +36,9 @@ func Text(s string) string {
 // and tabs are allowed too.
 func harmless[T string | []byte](s T, lines bool) bool {
 	for i := range len(s) {
-		if c := s[i]; c < ' ' && !(lines && (c == '\n' || c == '\t')) || c >= 0x7f {
+		c := s[i]
+		layout := lines && (c == '\n' || c == '\t')
+		if (c < ' ' && !layout) || c >= 0x7f {
 			return false
 		}
 	}

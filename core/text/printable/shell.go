@@ -17,5 +17,7 @@ func Shell(words ...string) string {
 
 // PlainInShell reports whether a character needs no quoting in a shell.
 func PlainInShell(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("%+,-./:=@_", r)
+	letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	digit := r >= '0' && r <= '9'
+	return letter || digit || strings.ContainsRune("%+,-./:=@_", r)
 }

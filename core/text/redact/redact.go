@@ -45,8 +45,11 @@ func suspicious(s string) bool {
 
 // tokenByte reports whether c can be part of an address, a port or a zone.
 func tokenByte(c byte) bool {
-	return c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' ||
-		c == '.' || c == ':' || c == '-' || c == '_' || c == '%'
+	letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+	digit := c >= '0' && c <= '9'
+	separator := c == '.' || c == ':' || c == '%'
+	inName := letter || digit || c == '-' || c == '_'
+	return inName || separator
 }
 
 func scrubToken(t string) string {
@@ -119,7 +122,9 @@ func isHardware(t string) bool {
 }
 
 func hex(c byte) bool {
-	return c >= '0' && c <= '9' || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F'
+	letter := (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F')
+	digit := c >= '0' && c <= '9'
+	return letter || digit
 }
 
 // hasQuad reports whether t contains four numbers from 0 to 255 with the same separator between

@@ -177,7 +177,9 @@ func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) 
 // away returns the machine with exactly this name or ID, and whether it has stopped checking in.
 func (f *Facts) away(name string) (wire.Machine, bool) {
 	m, known := f.Machines[name]
-	return m, known && (m.Name == name || m.ID == name) && (m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped)
+	isExact := m.Name == name || m.ID == name
+	isAway := m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped
+	return m, known && isExact && isAway
 }
 
 // awaitsList reports whether a machine is away, and has a waiting sync from after the last removal.

@@ -141,5 +141,6 @@ func (m *teamRecord) describes(o wire.OrderRecord) bool {
 // names reports whether the record claims to speak for an order.
 func (m *teamRecord) names(o wire.OrderRecord) bool {
 	digest, named := m.digests[o.Machine]
-	return named && m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time) && (o.Proof.Digest == "" || o.Proof.Digest == digest)
+	sameOrder := m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
+	return named && sameOrder && (o.Proof.Digest == "" || o.Proof.Digest == digest)
 }

@@ -72,7 +72,9 @@ func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error 
 
 func (m *Mirror) readLedger() *ledger {
 	l := new(ledger)
-	if durable.ReadJSON(m.Ledger, l) != nil || l.Files == nil || l.Lacking == nil || l.Skipped == nil || l.SealedFor == nil {
+	err := durable.ReadJSON(m.Ledger, l)
+	incomplete := l.Files == nil || l.Lacking == nil || l.Skipped == nil || l.SealedFor == nil
+	if err != nil || incomplete {
 		return &ledger{Files: map[string]string{}, Lacking: map[string]bool{}, Skipped: map[string]bool{}, SealedFor: map[string]string{}}
 	}
 	return l

@@ -46,7 +46,9 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 		f := m.recordedFile(l, name)
 		signer, _ := f.Signer() // a file without one has no full key
 		_, isDistrusted := a.Chain.parts[part{signer, partDistrusted}]
-		if sub := filepath.Dir(name); sub != MachinesDir && sub != ImagesDir || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {
+		sub := filepath.Dir(name)
+		isMachineOrImage := sub == MachinesDir || sub == ImagesDir
+		if !isMachineOrImage || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {
 			continue
 		}
 		var c change

@@ -22,7 +22,8 @@ var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.
 func isOwnName(name string, f teamlist.File) bool {
 	sub, base, _ := strings.Cut(name, "/")
 	prefix, fits := strings.CutSuffix(base, uniqueName("", f))
-	return fits && len(f) > 0 && len(f) <= fileLimits[sub] && wire.CheckName(prefix) == nil && prefix[0] != '.'
+	validSize := len(f) > 0 && len(f) <= fileLimits[sub]
+	return fits && validSize && wire.CheckName(prefix) == nil && prefix[0] != '.'
 }
 
 // Add is a function for Writer.Writing.

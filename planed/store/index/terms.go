@@ -101,7 +101,8 @@ func (x *Index) Labels(prefix string, limit int) []string {
 // firstKeys returns, in sorted order, the first keys of m that start with prefix. It skips reserved keys.
 func firstKeys[V any](m map[string]V, prefix string, limit int) (keys []string) {
 	for k := range m {
-		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reserved) || len(keys) == limit && (limit == 0 || k > keys[limit-1]) {
+		pastLimit := len(keys) == limit && (limit == 0 || k > keys[limit-1])
+		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reserved) || pastLimit {
 			continue
 		}
 		i, _ := slices.BinarySearch(keys, k)

@@ -121,7 +121,8 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 			return err
 		}
 		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
-		selected = selected && (!f.Paused || b.Closed == "" && b.Result == nil && b.Gate() == wire.OrderWaitsSilent)
+		isPaused := b.Closed == "" && b.Result == nil && b.Gate() == wire.OrderWaitsSilent
+		selected = selected && (!f.Paused || isPaused)
 		if selected && (b.SeesAll(by) || slices.Contains(b.Owners, by.Person)) {
 			found = append(found, b)
 		}

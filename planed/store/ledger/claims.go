@@ -64,7 +64,8 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 // claimHasWork reports whether a claim would get or change something.
 func (b *book) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
 	asked, err := recalled(b, machine)
-	work := len(asked) > 0 || len(b.stale()) > 0 || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
+	hasChores := len(asked) > 0 || len(b.stale()) > 0
+	work := hasChores || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
 		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, now) || e.Terms.Stop == wire.StopSent })
 	return work, err
 }
@@ -133,7 +134,9 @@ func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
 
 // untidy reports whether a claim may have to change the order before it chooses one.
 func untidy(e *order.Entry, c order.Claim, now time.Time) bool {
-	return e.Expired(now) || e.Replaced || e.Closed && !e.Claimed || c.Lacks(e) || e.Terms.NeedsBatches && !e.Hidden
+	mustEnd := e.Expired(now) || e.Replaced || (e.Closed && !e.Claimed)
+	lostGuard := e.Terms.NeedsBatches && !e.Hidden
+	return mustEnd || c.Lacks(e) || lostGuard
 }
 
 // tidy ends or takes back an order for which untidy is true, if that is due.

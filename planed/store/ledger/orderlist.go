@@ -107,8 +107,11 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 		q.next = binary.BigEndian.Uint64(k)
 		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
 		// match the filter.
-		if v == nil || !bytes.Contains(v, []byte(q.ID)) || !q.by.ManagesAll() && !bytes.Contains(v, own) ||
-			q.Failed && isPlainSuccess(v) {
+		if v == nil || !bytes.Contains(v, []byte(q.ID)) {
+			return nil
+		}
+		foreign := !q.by.ManagesAll() && !bytes.Contains(v, own)
+		if foreign || (q.Failed && isPlainSuccess(v)) {
 			return nil
 		}
 		o, err := decodeOrder(k, v)
@@ -142,8 +145,9 @@ const minCandidates = 64
 
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
+	failed := o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles)
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
-		(!q.Failed || o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles)) &&
+		(!q.Failed || failed) &&
 		(q.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince))
 }
 
@@ -176,7 +180,8 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 			}
 		}
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Terms.Actor, o.Submitter)
-		if named && o.Sees(q.by) && (!q.Meetings || o.Terms.Meeting && !o.StartedAt.IsZero()) {
+		isStartedMeeting := o.Terms.Meeting && !o.StartedAt.IsZero()
+		if named && o.Sees(q.by) && (!q.Meetings || isStartedMeeting) {
 			kept = append(kept, o)
 		}
 	}

@@ -196,7 +196,8 @@ func (t *tx) guarded(without string, keys ...string) error {
 	}
 	left := false
 	err = each(t.Tx, Persons, func(k string, r personRecord) error {
-		left = left || k != without && r.Role == wire.RoleOwner && !r.locked() && keyed[k]
+		isActiveOwner := r.Role == wire.RoleOwner && !r.locked() && keyed[k]
+		left = left || (k != without && isActiveOwner)
 		return nil
 	})
 	if err == nil && !left {

@@ -28,7 +28,8 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 	err := m.Start(ctx, h, s)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err != nil || h.count != 1 || !h.last.AsRoot || len(h.last.Stdin) > 0 || len(h.last.Argv) == 0 {
+	isPlainRootCommand := h.last.AsRoot && len(h.last.Stdin) == 0 && len(h.last.Argv) > 0
+	if err != nil || h.count != 1 || !isPlainRootCommand {
 		return nil
 	}
 	if f.UID == 0 {

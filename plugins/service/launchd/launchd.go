@@ -153,9 +153,8 @@ func check(s sdk.Spec) error {
 		inLabel = append(inLabel, s.User)
 	}
 	for _, n := range inLabel {
-		if n == "" || len(n) > 63 || strings.HasPrefix(n, ".") || strings.HasPrefix(n, "-") || strings.ContainsFunc(n, func(c rune) bool {
-			return !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("._-", c))
-		}) {
+		badStart := strings.HasPrefix(n, ".") || strings.HasPrefix(n, "-")
+		if n == "" || len(n) > 63 || badStart || strings.Trim(n, alphanumerics+"._-") != "" {
 			return bad("name %q", n)
 		}
 	}
@@ -164,7 +163,8 @@ func check(s sdk.Spec) error {
 	}
 	for _, v := range append([]string{s.LogFile, s.Latch}, s.Argv...) {
 		// XML 1.0 does not allow U+FFFE, U+FFFF or most control characters.
-		if !utf8.ValidString(v) || strings.ContainsFunc(v, func(r rune) bool { return r < 0x20 || r == 0x7f || r == 0xfffe || r == 0xffff || r == utf8.RuneError }) {
+		isControl := func(r rune) bool { return r < 0x20 || r == 0x7f }
+		if !utf8.ValidString(v) || strings.ContainsFunc(v, isControl) || strings.ContainsAny(v, "\ufffd\ufffe\uffff") {
 			return bad("a property list cannot contain %q", v)
 		}
 	}
@@ -377,3 +377,5 @@ func (Manager) Linger(_ context.Context, _ sdk.Host, s sdk.Spec, _ bool) (sdk.Li
 	}
 	return sdk.Linger{Enabled: true}, nil
 }
+
+const alphanumerics = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"

@@ -124,7 +124,9 @@ func check(s sdk.Spec) error {
 		return fmt.Errorf("%w: scope %q; the plugin supports only user scope, except for root", sdk.ErrUnsupported, s.Scope)
 	}
 	for _, c := range s.Name {
-		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("._-", c)) {
+		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+		digit := c >= '0' && c <= '9'
+		if !letter && !digit && !strings.ContainsRune("._-", c) {
 			return bad("name %q", s.Name)
 		}
 	}

@@ -27,7 +27,7 @@ func escapeInstance(s string) string {
 	for i := 0; i < len(s); i++ {
 		c := s[i]
 		switch {
-		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == '_', c == ':', c == '.' && i > 0, c == '-':
+		case strings.IndexByte(alphanumerics+"_:-", c) >= 0, c == '.' && i > 0:
 			b.WriteByte(c)
 		default:
 			fmt.Fprintf(&b, `\x%02x`, c)
@@ -177,7 +177,7 @@ func check(s sdk.Spec) error {
 		return bad("scope %q", s.Scope)
 	}
 	for _, c := range s.Name {
-		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("._-", c)) {
+		if !strings.ContainsRune(alphanumerics+"._-", c) {
 			return bad("name %q", s.Name)
 		}
 	}
@@ -211,7 +211,9 @@ func check(s sdk.Spec) error {
 
 // checkUser refuses account names that could be mistaken for a path or an option.
 func checkUser(u string) error {
-	if u == "" || u == "." || u == ".." || strings.HasPrefix(u, "-") || strings.Contains(u, "/") || u != strings.TrimSpace(u) || !expressible(u) || len(u) > 255 {
+	likePath := u == "." || u == ".." || strings.Contains(u, "/")
+	malformed := u == "" || len(u) > 255 || u != strings.TrimSpace(u) || !expressible(u)
+	if likePath || strings.HasPrefix(u, "-") || malformed {
 		return fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, u)
 	}
 	return nil
@@ -219,7 +221,8 @@ func checkUser(u string) error {
 
 func expressible(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
-		return r < 0x20 || r == 0x7f || r >= 0x80 && r < 0xa0 || r == '\u2028' || r == '\u2029'
+		control := r < 0x20 || (r >= 0x7f && r < 0xa0)
+		return control || r == '\u2028' || r == '\u2029'
 	})
 }
 
@@ -229,7 +232,7 @@ func specifiers(s string) string { return strings.ReplaceAll(s, "%", "%%") }
 // quote quotes one word as systemd.syntax(7) describes, and escapes %.
 func quote(s string) string {
 	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("/._-+:,@%", r))
+		return !strings.ContainsRune(alphanumerics+"/._-+:,@%", r)
 	}) {
 		return specifiers(s)
 	}
@@ -278,3 +281,5 @@ func envMayFork(f sdk.Facts) bool {
 	}
 	return slices.Contains(strings.Fields(f.OSRelease["ID_LIKE"]), "ubuntu")
 }
+
+const alphanumerics = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"

@@ -52,7 +52,8 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, chang
 		defer progress.Done()
 	}
 	doc, err := change(ctx, &own, *one.Link)
-	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
+	hasBegun := doc != nil && len(doc.Steps) > 1
+	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && hasBegun {
 		// The connection worked at first, so the change may have happened. A second rollback would undo it.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
 			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.Label()))

@@ -124,7 +124,9 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 		if hasProofs && live.State != wire.BatchFailed {
 			return errEnough
 		}
-		isNews := o.Succeeded() && o.Settled() && !hasProofs || o.Failed() && found.Signed.Failures() < max(v.FailureLimit(), 1)
+		neededSuccess := o.Succeeded() && o.Settled() && !hasProofs
+		neededFailure := o.Failed() && found.Signed.Failures() < max(v.FailureLimit(), 1)
+		isNews := neededSuccess || neededFailure
 		if !isNews || o.Exit == nil {
 			return nil
 		}

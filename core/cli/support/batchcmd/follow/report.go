@@ -217,7 +217,8 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 // isFailedCommand reports whether a one-off command has failed. Its exit code may be an answer, as that of grep is.
 func isFailedCommand(m *watched) bool {
 	wasCancelled := m.Order.Code == wire.OrderStopped || m.Order.Code == wire.OrderKilled
-	return m.Order.ID != "" && m.Order.Failed() && !wasCancelled && m.Order.Release == nil && m.Order.Phase == ""
+	isOneOff := m.Order.Release == nil && m.Order.Phase == ""
+	return m.Order.ID != "" && m.Order.Failed() && !wasCancelled && isOneOff
 }
 
 // NoteFailure prints why fleet failed for one of several machines.

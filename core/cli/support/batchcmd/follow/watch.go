@@ -212,7 +212,8 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		switch {
 		case m.Err == nil && isOpen(m.Order):
 			patient := s.Patient && m.Order.Awaits == "" // a machine that has its result may be switched off for good
-			proceeds = proceeds || patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
+			mayBeStale := machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
+			proceeds = proceeds || patient || !Stalled(m.Order) || mayBeStale
 			s.explainDelay(m.Member)
 			s.notePhase(m)
 			s.noteDownload(m)
@@ -253,7 +254,8 @@ func (s *watching) startTask(ctx context.Context, m *watched) {
 }
 
 func (s *watching) wantsOutput(m *watched) bool {
-	return s.Source != nil && m.Err == nil && !m.fetched && (m.started || m.Order.StartedAt != nil)
+	hasStarted := m.started || m.Order.StartedAt != nil
+	return s.Source != nil && m.Err == nil && !m.fetched && hasStarted
 }
 
 func (s *watching) startOutput(ctx context.Context, m *watched) {
