@@ -61,6 +61,6 @@ func (a *Agent) endUntrustedSessions() {
 	a.sessions.EndUntrusted(func(fingerprint string) bool {
 		keys, err := signers.List(a.Dirs.Data)
 		signer, found := signerfile.Find(keys, fingerprint)
-		return err != nil || found && signer.Kind() == wire.SignerFull
+		return err != nil || (found && signer.Kind() == wire.SignerFull)
 	})
 }

@@ -53,7 +53,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 	defer cancel()
 	r := a.orders.Load()
 	paused := r != nil && !r.Report(ctx)
-	if last := loop.Status(); paused || last != nil && !last.OK {
+	if last := loop.Status(); paused || (last != nil && !last.OK) {
 		a.checkSoon() // the way is open again, but failed checks have made the pause long
 	}
 	return nil

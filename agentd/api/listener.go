@@ -134,7 +134,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			}
 		}
 		s, ok := c.(stream)
-		if !ok || l.isOwnPeer != nil && !l.isOwnPeer(c) {
+		if !ok || (l.isOwnPeer != nil && !l.isOwnPeer(c)) {
 			c.Close()
 			continue
 		}

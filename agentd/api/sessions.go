@@ -88,7 +88,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			req.Workspace = scope
 		}
 		in, err := s.Sessions.WorkspaceOf(req.ID)
-		if req.Workspace != scope || err == nil && in != scope {
+		if req.Workspace != scope || (err == nil && in != scope) {
 			return scopeError(scope)
 		}
 	}

@@ -24,7 +24,7 @@ func (l *Loop) countUnanswered(err error) {
 	var r *plane.Refusal
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err == nil || errors.As(err, &r) && r.Code != "" {
+	if err == nil || (errors.As(err, &r) && r.Code != "") {
 		l.unanswered = 0
 		return
 	}

@@ -241,7 +241,7 @@ func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 // interval. The usual cause of a refusal is a lost answer, and then the next candidate works.
 func (l *Loop) tryOther(a auth) (soon bool) {
 	r := l.MutualTLS
-	if r == nil || r.Certs.Present() == nil && len(r.Certs.Earlier()) == 0 {
+	if r == nil || (r.Certs.Present() == nil && len(r.Certs.Earlier()) == 0) {
 		return false
 	}
 	if r.next = l.candidateOf(a) + 1; r.next > bearerToken {
@@ -253,7 +253,7 @@ func (l *Loop) tryOther(a auth) (soon bool) {
 	r.by, r.toBearer, r.certificateRefused = nil, false, false
 	// A plane restored from an older backup may know only one of this machine's earlier keys. If the plane has
 	// refused all current credentials, request a certificate for an earlier key.
-	if a.cert == nil && (r.Certs.Present() == nil || r.refusals > 2 && len(r.Certs.Earlier()) > 0) {
+	if a.cert == nil && (r.Certs.Present() == nil || (r.refusals > 2 && len(r.Certs.Earlier()) > 0)) {
 		r.renew, r.renewEarlier = true, true
 	}
 	return r.refusals <= 2
@@ -389,7 +389,7 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 			return false, err
 		}
 	}
-	if req.Rotate == nil || req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.Answers) {
+	if req.Rotate == nil || (req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.Answers)) {
 		// If a rotation of the bearer token was started earlier, complete it now.
 		if moved, err = l.Store.Advance(ctx, mutual, nil); err != nil {
 			return false, err

@@ -60,7 +60,7 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	grown := p.testFloor == 0 && p.interval > p.told*5/4
 	// If Kick cut a random wait short, choose a random wait again. Machines that boot together finish their
 	// probes and call Kick at the same time, so their checks are still in step.
-	p.scattered = p.failures > 0 || grown || p.scattered && p.kicked
+	p.scattered = p.failures > 0 || grown || (p.scattered && p.kicked)
 	p.failures, p.kicked, p.told = 0, false, p.interval
 	if p.scattered {
 		return p.spread(p.floor, p.floor+p.interval)

@@ -47,7 +47,7 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 		via = *setting
 	}
 	// The stored values come last, so that a plane that is just starting does not make them look wrong.
-	if !reaches(ctx, given, via) || stored != nil && reaches(ctx, *stored, via) {
+	if !reaches(ctx, given, via) || (stored != nil && reaches(ctx, *stored, via)) {
 		return nil
 	}
 	if err := store.Repoint(given.URL, given.RootsPEM); err != nil {

@@ -92,7 +92,7 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	has := e.current()
 	loss := has.CheckKept(artifact.ContentsIn(b.Dir), "", artifact.Losses{})
-	better := loss != nil || len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version())
+	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version()))
 	if better && enroll.CurrentUnaltered(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
 	}

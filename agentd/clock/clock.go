@@ -145,7 +145,7 @@ func (w *Watch) Look() Change {
 // Slept reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
 func (w *Watch) Slept() bool {
 	c := w.Look()
-	return c.Slept > matters || c.Stepped > matters && w.src.Read().Boot == 0
+	return c.Slept > matters || (c.Stepped > matters && w.src.Read().Boot == 0)
 }
 
 // Hold returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned

@@ -110,7 +110,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		}
 	}
 	unanswered := request != nil && !request.Equal(acc.Answers)
-	if !newest || !unanswered && acc.Generation > 1 {
+	if !newest || (!unanswered && acc.Generation > 1) {
 		return nil, s.wrote(nil)
 	}
 	c := &Credential{Machine: acc.Machine, Generation: acc.Generation + 1, Secret: secret.New("fm_")}

@@ -121,7 +121,7 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 		s.mu.Unlock()
 		return false, s.dropNext()
 	}
-	if want == 0 || p != nil && p.Version == want {
+	if want == 0 || (p != nil && p.Version == want) {
 		s.mu.Unlock()
 		return false, nil
 	}

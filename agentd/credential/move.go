@@ -453,7 +453,7 @@ func (s *Store) TrustsPrevious() bool {
 	}
 	age := time.Since(s.replacedAt)
 	samePrivateRoots := s.former.RootsPEM != wire.SystemRoots && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
-	return samePrivateRoots || age >= 0 && age < askPreviousFor
+	return samePrivateRoots || (age >= 0 && age < askPreviousFor)
 }
 
 func (s *Store) skipped(kind string) bool {

@@ -165,7 +165,7 @@ func (s *Store) reload() (lost *Credential) {
 	// Another process may have been killed between renaming a file and syncing the directory. Sync now, so that a
 	// power cut cannot undo the rename once the file is in use.
 	for i := range loaded {
-		s.unsynced = s.unsynced || loaded[i] != nil && !loaded[i].is(had[i])
+		s.unsynced = s.unsynced || (loaded[i] != nil && !loaded[i].is(had[i]))
 	}
 	if s.unsynced {
 		if err := s.fs.SyncDir(); err == nil {

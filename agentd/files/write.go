@@ -282,7 +282,7 @@ func (w *writeOp) copyOwner(file *os.File, st fs.FileInfo) error {
 		return err
 	}
 	own, ok := now.Sys().(*syscall.Stat_t)
-	if !ok || own.Uid == old.Uid && own.Gid == old.Gid {
+	if !ok || (own.Uid == old.Uid && own.Gid == old.Gid) {
 		return nil
 	}
 	uid, gid := -1, int(old.Gid)

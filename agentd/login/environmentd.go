@@ -73,7 +73,7 @@ func cutValue(s string) (value, rest string) {
 		case quote != 0 && c == quote:
 			quote = 0
 			continue
-		case c == '\\' && i+1 < len(s) && (quote == 0 || quote == '"' && strings.IndexByte("\"\\`$\n", s[i+1]) >= 0):
+		case c == '\\' && i+1 < len(s) && (quote == 0 || (quote == '"' && strings.IndexByte("\"\\`$\n", s[i+1]) >= 0)):
 			if i++; s[i] != '\n' {
 				out = append(out, s[i])
 			}
@@ -99,7 +99,7 @@ func expand(s string, env []string, room *int, depth int) string {
 		}
 		name, operation, _ := strings.Cut(name, ":")
 		v := lookup(env, name)
-		if strings.HasPrefix(operation, "-") && v == "" || strings.HasPrefix(operation, "+") && v != "" {
+		if (strings.HasPrefix(operation, "-") && v == "") || (strings.HasPrefix(operation, "+") && v != "") {
 			return expand(operation[1:], env, room, depth+1)
 		}
 		if *room -= len(v); *room < 0 {

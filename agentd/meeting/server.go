@@ -161,7 +161,7 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		Port             uint32
 	}
 	if request.ChannelType() != streamLocal || ssh.Unmarshal(request.ExtraData(), &to) != nil ||
-		to.Socket != agentpath.AgentSocket && to.Socket != agentpath.MintSocket {
+		(to.Socket != agentpath.AgentSocket && to.Socket != agentpath.MintSocket) {
 		request.Reject(ssh.Prohibited, "a relayed connection can only reach the agent")
 		return
 	}

@@ -270,7 +270,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		written = true
 		return r.announceStart(ctx, n, onDisk && !r.forgets())
 	})
-	if err == nil || written && errors.Is(err, ErrUnclear) {
+	if err == nil || (written && errors.Is(err, ErrUnclear)) {
 		r.Log.Info("an order started", "order", o.ID, "session", session)
 		err = nil
 	} else {

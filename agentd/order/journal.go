@@ -159,7 +159,7 @@ var errDamaged = errors.New("the order journal is damaged")
 func (j *Journal) read(b []byte) error {
 	var d document
 	content, sum, hasSum := bytes.Cut(b, []byte(sumMember))
-	if json.Unmarshal(b, &d) != nil || hasSum && string(sum) != sumOf(content) {
+	if json.Unmarshal(b, &d) != nil || (hasSum && string(sum) != sumOf(content)) {
 		return errDamaged
 	}
 	if d.Schema != journalSchema && d.Schema != "" {

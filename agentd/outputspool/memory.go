@@ -68,7 +68,7 @@ func (s *Spool) Save() error {
 	defer s.mu.Unlock()
 	for {
 		err := s.save()
-		if err == nil || !s.drop && s.segs[0].end > s.acked {
+		if err == nil || (!s.drop && s.segs[0].end > s.acked) {
 			return err
 		}
 		s.dropOldest()

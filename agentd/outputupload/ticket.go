@@ -64,7 +64,7 @@ func (t *Ticket) object(stream string, number int) depot.Object {
 func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 	next := t.Next
 	counted := t.Depot.Puts != nil // the order has only depot.OutputPuts objects
-	if t.UsedBytes >= depot.OutputLimit-depot.OutputReserve || counted && next.Number >= depot.OutputPuts-1 {
+	if t.UsedBytes >= depot.OutputLimit-depot.OutputReserve || (counted && next.Number >= depot.OutputPuts-1) {
 		if !ended {
 			return false
 		}

@@ -51,7 +51,7 @@ func (k *Keeper) SetAuthor(name, fingerprint string) error {
 		return nil
 	}
 	c, _, err := k.ReadCheck(v)
-	if err != nil || v.Bound && c.Author() == fingerprint {
+	if err != nil || (v.Bound && c.Author() == fingerprint) {
 		return err
 	}
 	defer k.Changed()

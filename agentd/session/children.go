@@ -46,7 +46,7 @@ func (c *children) reap() {
 	defer c.mu.Unlock()
 	for p := range c.pids {
 		var st syscall.WaitStatus
-		if got, err := syscall.Wait4(p, &st, syscall.WNOHANG, nil); got == p || err != nil && err != syscall.EINTR {
+		if got, err := syscall.Wait4(p, &st, syscall.WNOHANG, nil); got == p || (err != nil && err != syscall.EINTR) {
 			delete(c.pids, p)
 		}
 	}

@@ -130,7 +130,7 @@ var (
 
 func (m *Manager) continueOnce(id string, continued int) error {
 	dir := m.dirOf(id)
-	if m.Halted != nil && m.Halted() || !shim.Unfinished(dir) {
+	if (m.Halted != nil && m.Halted()) || !shim.Unfinished(dir) {
 		return errNotNow
 	}
 	cfg, err := shim.ReadSaved(dir)

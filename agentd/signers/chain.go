@@ -158,7 +158,7 @@ func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teaml
 		if !inTeam || list.CheckFollows(last) != nil {
 			return nil, nil, nil
 		}
-	} else if last.Number > list.Number || next.Head.Digest == before.Head.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey) {
+	} else if last.Number > list.Number || (next.Head.Digest == before.Head.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey)) {
 		return nil, nil, nil
 	}
 	return before, &teamlist.Received{InForce: next, List: list}, nil
@@ -191,7 +191,7 @@ func changedKeys(have []wire.Signer, before, next *teamlist.InForce) (keys []wir
 			continue
 		}
 		origin, found := signerfile.Find(slices.Concat(keys, have), key.AddedWith)
-		if key.AddedWith == "" || found && origin.SameRights(key.Signer) {
+		if key.AddedWith == "" || (found && origin.SameRights(key.Signer)) {
 			keys = append(keys, key.Signer)
 		}
 	}

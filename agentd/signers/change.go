@@ -32,7 +32,7 @@ func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer,
 	for _, s := range keys {
 		i := slices.IndexFunc(all, func(have wire.Signer) bool { return have.Fingerprint == s.Fingerprint })
 		// A narrowed key counts even if it is new, because an older order that gives it all rights may be on its way.
-		if s.Kind() != wire.SignerFull || i >= 0 && !all[i].SameRights(s) {
+		if s.Kind() != wire.SignerFull || (i >= 0 && !all[i].SameRights(s)) {
 			superseded = append(superseded, s.Fingerprint)
 		}
 		switch {

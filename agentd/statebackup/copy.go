@@ -99,7 +99,7 @@ func digestOfFiles(data string, names []string) (string, error) {
 }
 
 func (v *version) sameFile(o *version) bool {
-	return v.Inode == o.Inode && v.Born == o.Born || v.Changed == o.Changed
+	return (v.Inode == o.Inode && v.Born == o.Born) || v.Changed == o.Changed
 }
 
 // flippedFrom reports whether v is the same file as `good`, and differs from it in exactly one bit.

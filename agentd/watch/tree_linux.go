@@ -295,7 +295,7 @@ func (l *treeScan) list(n *node, fd int) error {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		if errors.Is(err, unix.ENOENT) || size <= 0 && err == nil {
+		if errors.Is(err, unix.ENOENT) || (size <= 0 && err == nil) {
 			break
 		}
 		if err != nil {
@@ -324,7 +324,7 @@ func (l *treeScan) list(n *node, fd int) error {
 	if _, err := l.queue.drain(); err != nil {
 		return err
 	}
-	if n.until = l.queue.lastQueued(); n.until == 0 || l.kind == wire.WatchExists && !l.target.Initial {
+	if n.until = l.queue.lastQueued(); n.until == 0 || (l.kind == wire.WatchExists && !l.target.Initial) {
 		return nil
 	}
 	n.listed = make(map[string]bool, len(names))
@@ -340,7 +340,7 @@ func (l *treeScan) found(n *node, e entry) error {
 		n.child(e.name)
 		l.unwatched++
 	}
-	if l.kind == wire.WatchExists && !l.target.Initial || n == l.root && !l.target.includes(e.name) {
+	if (l.kind == wire.WatchExists && !l.target.Initial) || (n == l.root && !l.target.includes(e.name)) {
 		return nil
 	}
 	return l.report(wire.WatchEvent{Event: l.kind, Path: wire.Bytes(n.join(e.name)), Directory: e.dir})

@@ -11,7 +11,7 @@ import (
 // prepare checks that all required arguments and flags are present, and builds the Call.
 func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, error) {
 	leaf := inv.leaf
-	if n := len(inv.args); n < leaf.Min || leaf.Max >= 0 && n > leaf.Max {
+	if n := len(inv.args); n < leaf.Min || (leaf.Max >= 0 && n > leaf.Max) {
 		return nil, fault.Usagef("%s", countWords(inv.args, leaf)).WithHint("usage: %s", a.usageLine(inv))
 	}
 	if leaf.Rest == RestRequired && len(inv.rest) == 0 && !inv.typed(leaf.Program) {
@@ -89,7 +89,7 @@ func (a *App) external() []*Command {
 	}
 	return slices.DeleteFunc(a.External(), func(c *Command) bool {
 		own := find(a.Commands, c.Name)
-		return c.Name == "help" || own != nil && !own.Replaceable
+		return c.Name == "help" || (own != nil && !own.Replaceable)
 	})
 }
 

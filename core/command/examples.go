@@ -75,7 +75,7 @@ func (a *App) callsIn(example string) (calls [][]string) {
 	for line := range strings.SplitSeq(strings.ReplaceAll(example, "\\\n", ""), "\n") {
 		words, _ := splitLine(line)
 		for i, word := range words {
-			if word != a.Name || i > 0 && words[i-1] != "|" {
+			if word != a.Name || (i > 0 && words[i-1] != "|") {
 				continue
 			}
 			args := words[i+1:]

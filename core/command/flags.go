@@ -209,7 +209,7 @@ func (f *Flag) names() []string {
 // lookup returns the flag with this name or alias, or nil.
 func (list Flags) lookup(name string) *Flag {
 	for i := range list {
-		if f := &list[i]; f.name == name || f.alias != "" && f.alias == name {
+		if f := &list[i]; f.name == name || (f.alias != "" && f.alias == name) {
 			return f
 		}
 	}

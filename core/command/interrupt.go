@@ -78,5 +78,5 @@ func (c *Call) AtAbort(f func()) {
 // connection.
 func followsFromInterrupt(err error) bool {
 	f := fault.Of(err)
-	return f.Code == fault.CodeFailure || f.Exit == fault.Unreachable || f.Exit != fault.Interrupted && errors.Is(err, context.Canceled)
+	return f.Code == fault.CodeFailure || f.Exit == fault.Unreachable || (f.Exit != fault.Interrupted && errors.Is(err, context.Canceled))
 }

@@ -108,7 +108,7 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 				inv.args = append(inv.args, args[1:]...)
 			}
 			return inv, nil
-		case word == "-h" && !inv.flags.has("h") || word == "--help":
+		case (word == "-h" && !inv.flags.has("h")) || word == "--help":
 			inv.help = true
 			inv.brief = word == "-h"
 			return inv, nil

@@ -98,7 +98,7 @@ func splitLine(line string) (words []string, quote byte) {
 				words, word, begun = append(words, string(word)), nil, false
 			}
 			continue
-		case b == '\\' && (quote == 0 || quote == '"' && i+1 < len(line) && strings.IndexByte("$`\"\\", line[i+1]) >= 0):
+		case b == '\\' && (quote == 0 || (quote == '"' && i+1 < len(line) && strings.IndexByte("$`\"\\", line[i+1]) >= 0)):
 			if i++; i < len(line) {
 				word = append(word, line[i])
 			}

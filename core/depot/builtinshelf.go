@@ -68,7 +68,7 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 			return nil, err
 		}
 		var page ShelfPage
-		if json.Unmarshal(text, &page) != nil || page.More && len(page.Items) == 0 {
+		if json.Unmarshal(text, &page) != nil || (page.More && len(page.Items) == 0) {
 			return nil, ErrListing
 		}
 		if items, err = AppendPage(items, page.Items, prefix); err != nil || !page.More {

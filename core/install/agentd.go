@@ -57,7 +57,7 @@ func (e *Env) agentdScript(ctx context.Context, l sshlink.Link, open opener, bod
 	}
 	defer disconnect()
 	if _, err := m.match(ctx); err != nil {
-		if refused(err) && !steps.HasCode(err, "stopped") || ctx.Err() != nil {
+		if (refused(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
 			return nil, err
 		}
 		wouldLogInput := len(in) > 0 && steps.HasCode(err, tooold.CodeAgent) // sudo without the gateway

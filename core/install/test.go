@@ -164,7 +164,7 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 		asks = append(asks, hostshell.AskSudo)
 	}
 	f, err := conn.Facts(ctx, asks...)
-	if err == nil && (scope == agentpath.System || scope == "" && f.UID == 0) {
+	if err == nil && (scope == agentpath.System || (scope == "" && f.UID == 0)) {
 		scope = agentpath.System
 		err = measureSystemDisk(ctx, conn, f)
 	}

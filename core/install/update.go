@@ -112,7 +112,7 @@ func refuseSkipped(ctx context.Context, inst *steps.Installation, machine string
 		return nil
 	}
 	skipped, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.Found.Skipped))
-	if err != nil || inst.Found.Skipped != stock.ID && skipped.Version != stock.Manifest.Version {
+	if err != nil || (inst.Found.Skipped != stock.ID && skipped.Version != stock.Manifest.Version) {
 		return err
 	}
 	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).

@@ -314,7 +314,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 	// Also report a timeout if the plugin gave up just before the deadline.
 	end, _ := ctx.Deadline()
 	cut := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
-	if ctx.Err() != nil || cut && time.Until(end) < deadlineSlack {
+	if ctx.Err() != nil || (cut && time.Until(end) < deadlineSlack) {
 		return p.c.problem(CodeSlow, p.found.Path, version, "did not finish the call %s in time", what).
 			WithHint("run the command again; if the error repeats, upgrade the plugin or report the problem to its vendor")
 	}

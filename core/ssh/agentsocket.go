@@ -294,7 +294,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			return lost(err)
 		}
 		minted, mints := c.out.(*wire.TokenMinted)
-		if resp.StatusCode/100 != 2 || json.Unmarshal(b, c.out) != nil || mints && minted.Token == "" {
+		if resp.StatusCode/100 != 2 || json.Unmarshal(b, c.out) != nil || (mints && minted.Token == "") {
 			return fault.New(fault.Refused, "no_token", "the agent at %s refused to create a token: %s", a.conn.Config, resp.Status)
 		}
 	}

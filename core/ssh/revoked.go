@@ -72,7 +72,7 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 		same := func(k ssh.PublicKey) bool {
 			return bytes.Equal(hostkey.Plain(listed).Marshal(), hostkey.Plain(k).Marshal())
 		}
-		if cert, ok := key.(*ssh.Certificate); same(key) || ok && same(cert.SignatureKey) {
+		if cert, ok := key.(*ssh.Certificate); same(key) || (ok && same(cert.SignatureKey)) {
 			return true, nil
 		}
 	}

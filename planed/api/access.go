@@ -41,7 +41,7 @@ var errLimited = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.Code
 
 // withinLimits reports whether the caller is not limited, or has a key that may use the route.
 func withinLimits(rt *Route, p store.Principal) bool {
-	return p.Role != wire.RoleLimited || p.Kind == "person" && slices.Contains(p.Scopes, limitedRoutes[rt.Method+" "+rt.Path])
+	return p.Role != wire.RoleLimited || (p.Kind == "person" && slices.Contains(p.Scopes, limitedRoutes[rt.Method+" "+rt.Path]))
 }
 
 // setAccess handles POST /v1/persons/{name}/access.

@@ -204,7 +204,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		if err == nil && rt.Who.gated() && a.Gate != nil {
 			passed, err = a.pass(rt, c)
 		}
-		if err == nil && rt.Who.gated() && (!passed || a.Place != nil && !a.rightPlace(c)) {
+		if err == nil && rt.Who.gated() && (!passed || (a.Place != nil && !a.rightPlace(c))) {
 			counters.refused(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)

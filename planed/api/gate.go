@@ -48,7 +48,7 @@ func (a *API) retiring(rt *Route, c *call) {
 // after they verify the machine's credential. The check handler is the exception, because Store.Check records
 // the use itself.
 func (a *API) usedBy(c *call, id string, s machinecred.Standing) {
-	if !c.gate.Retiring && !c.old || s == machinecred.Unknown || s == machinecred.Revoked {
+	if (!c.gate.Retiring && !c.old) || s == machinecred.Unknown || s == machinecred.Revoked {
 		return
 	}
 	// Do not record a use of the retiring URL here. That is recorded when one of the machine's checks reports the

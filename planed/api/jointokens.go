@@ -17,7 +17,7 @@ const maxImageKey = 128
 // opens only the second route, and only for its own machine. Once the admission is used or deleted, the file's credential
 // gets nothing there but that news.
 func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
-	if !wire.IsJoinToken(value) || rt.Path != wire.PathEnrollImage && rt.Path != wire.PathRotate {
+	if !wire.IsJoinToken(value) || (rt.Path != wire.PathEnrollImage && rt.Path != wire.PathRotate) {
 		return false, nil
 	}
 	admitted, err := a.Store.JoinToken(c.ctx(), secret.Of(value).Digest(), a.Now())
@@ -28,7 +28,7 @@ func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
 		return false, err
 	}
 	caller, _ := a.caller(c.r)
-	return admitted == "" || rt.Path == wire.PathRotate && caller == admitted, nil
+	return admitted == "" || (rt.Path == wire.PathRotate && caller == admitted), nil
 }
 
 // admissionToken returns the digest of the request's join token. It returns zero if there is none, or if a replica would

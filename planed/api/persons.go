@@ -20,7 +20,7 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOf(p.LastLogin), Sessions: p.Sessions,
 		Keys: make([]wire.PersonKey, 0, len(p.Keys)), Tokens: p.Tokens,
 	}
-	if v.Tokens == nil || !c.by().Owner && p.Name != c.who.Person {
+	if v.Tokens == nil || (!c.by().Owner && p.Name != c.who.Person) {
 		v.Tokens = []string{}
 	}
 	for _, k := range p.Keys {

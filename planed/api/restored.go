@@ -95,7 +95,7 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 		}
 	}
 	for _, p := range persons {
-		if p.Name != name || p.Role == wire.RoleOwner && p.LockedAt.IsZero() {
+		if p.Name != name || (p.Role == wire.RoleOwner && p.LockedAt.IsZero()) {
 			continue
 		}
 		raised = &wire.RaisedPerson{Name: name, Role: p.Role, Tokens: p.Tokens}

@@ -127,7 +127,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		if req.DrillS != 0 {
 			b.Duration = time.Duration(req.DrillS * float64(time.Second))
 		}
-		if b.Duration <= 0 || b.Duration > drillMost || req.DrillS != 0 && !req.Drill {
+		if b.Duration <= 0 || b.Duration > drillMost || (req.DrillS != 0 && !req.Drill) {
 			return nil, bad("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(drillMost.Seconds()))
 		}
 		return func(s *rotation.State) ([]audit.Event, error) {

@@ -130,7 +130,7 @@ func (d Dir) prune() error {
 	count := len(backups)
 	for _, old := range slices.DeleteFunc(backups, func(b os.FileInfo) bool { return b.Name() == latest }) {
 		free, err := d.Free(d.Path)
-		if err != nil || count == 1 || count <= Kept && total <= free {
+		if err != nil || count == 1 || (count <= Kept && total <= free) {
 			return err
 		}
 		if err := durable.Remove(filepath.Join(d.Path, old.Name())); err != nil {

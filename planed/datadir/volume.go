@@ -17,7 +17,7 @@ func restrict(dir string) error {
 	}
 	err = os.Chmod(dir, 0o700)
 	owner, ok := st.Sys().(*syscall.Stat_t)
-	if err == nil || ok && owner.Uid == 0 && st.Mode().Perm()&0o002 == 0 {
+	if err == nil || (ok && owner.Uid == 0 && st.Mode().Perm()&0o002 == 0) {
 		return nil
 	}
 	return fmt.Errorf("cannot restrict access to %s: %w", dir, err)

@@ -31,7 +31,7 @@ func (a Advance) expired(now time.Time) bool { return a.Unused() && !now.Before(
 
 // refuses reports whether an unused admission keeps a secret with this standing from ordinary requests.
 func (a Advance) refuses(s machinecred.Standing, now time.Time) bool {
-	return a.Unused() && s == machinecred.Current || a.expired(now) && s == machinecred.Next
+	return (a.Unused() && s == machinecred.Current) || (a.expired(now) && s == machinecred.Next)
 }
 
 func (a Advance) view(now time.Time) *wire.MachineAdmission {

@@ -510,7 +510,7 @@ func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error
 	keys := r.Credential.Keys
 	var changed bool
 	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
-	if err != nil || did.Standing != machinecred.Current && did.Standing != machinecred.Next {
+	if err != nil || (did.Standing != machinecred.Current && did.Standing != machinecred.Next) {
 		return did, nil, err
 	}
 	if did.Standing == machinecred.Next {

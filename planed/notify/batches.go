@@ -38,7 +38,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 		return b, nil
 	}
 	doc, err := n.Store.Batch(ctx, name.submitter, name.id, asOwner, now)
-	if errors.Is(err, store.ErrNotFound) || err == nil && doc.Size < 2 {
+	if errors.Is(err, store.ErrNotFound) || (err == nil && doc.Size < 2) {
 		return nil, nil
 	}
 	if err != nil {

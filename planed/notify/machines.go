@@ -106,7 +106,7 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 		if ctx.Err() != nil || time.Since(started) > roundLimit {
 			break
 		}
-		if now.Before(s.due) || c.kind == absent && gathering[n.begins(c)] {
+		if now.Before(s.due) || (c.kind == absent && gathering[n.begins(c)]) {
 			continue
 		}
 		if err := n.reportOne(ctx, c, s, now); err != nil {

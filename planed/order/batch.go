@@ -196,7 +196,7 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	}
 	o.Terms.Open = !o.Ended()
 	b.Result = nil
-	b.Worked = b.Worked || b.Release != nil && o.Succeeded()
+	b.Worked = b.Worked || (b.Release != nil && o.Succeeded())
 	if !slices.Contains(b.Owners, o.Owner) {
 		b.Owners = append(b.Owners, o.Owner)
 	}
@@ -265,7 +265,7 @@ func (b *Batch) countFailure(now time.Time) []audit.Event {
 
 // tooMany reports whether this number of failures stops the batch.
 func (b *Batch) tooMany(failures int) bool {
-	return failures > 0 && b.inCanaries() || b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed
+	return (failures > 0 && b.inCanaries()) || (b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed)
 }
 
 func (b *Batch) close(state, actor string, now time.Time) {
@@ -276,7 +276,7 @@ func (b *Batch) close(state, actor string, now time.Time) {
 // Cancel closes the batch at a person's request, unless it is closed, or complete and over. The store must then
 // withdraw its waiting orders.
 func (b *Batch) Cancel(by machine.By, now time.Time) []audit.Event {
-	if b.Closed != "" || b.Open == 0 && b.Machines >= b.Size {
+	if b.Closed != "" || (b.Open == 0 && b.Machines >= b.Size) {
 		return nil
 	}
 	b.close(wire.BatchCancelled, by.Actor, now)
@@ -329,7 +329,7 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 // Silent reports whether Listen or Observe has found the machine of this order silent.
 func (b *Batch) Silent(number uint64) bool {
 	i := b.place(number)
-	return i >= 0 && b.ClaimedOrders[i].SilentAt != 0 ||
+	return (i >= 0 && b.ClaimedOrders[i].SilentAt != 0) ||
 		slices.ContainsFunc(b.Holds, func(h Hold) bool { return h.Number == number && h.SilentAt != 0 })
 }
 
@@ -383,5 +383,5 @@ func (b *Batch) Finish(t Tally, now time.Time) []audit.Event {
 
 // EndedSince reports whether the batch was closed at this time or later, or its last order was found ended.
 func (b *Batch) EndedSince(t time.Time) bool {
-	return b.Closed != "" && !b.ClosedAt.Before(t) || b.Result != nil && !b.Result.NotedAt.Before(t)
+	return (b.Closed != "" && !b.ClosedAt.Before(t)) || (b.Result != nil && !b.Result.NotedAt.Before(t))
 }

@@ -14,7 +14,7 @@ import (
 // also if a person has started it. So does a success that lacks files of --fetch.
 func (o *Order) WentWrong(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
-		o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified)
+		(o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
 	return o.LacksFiles || (o.Failed(now) && !stopped)
 }
 
@@ -29,7 +29,7 @@ func (o *Order) OutdatedOn(r *machine.Row) bool {
 	}
 	mark := o.Terms.Release
 	return mark != nil && !o.LacksFiles && slices.ContainsFunc(r.Told.Releases, func(has wire.MachineRelease) bool {
-		return has.Name == mark.Name && (has.Number > mark.Number || has.Number == mark.Number && !o.Terms.Repeats)
+		return has.Name == mark.Name && (has.Number > mark.Number || (has.Number == mark.Number && !o.Terms.Repeats))
 	})
 }
 

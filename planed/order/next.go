@@ -192,7 +192,7 @@ func Waiting(queue []Entry) bool {
 	c := Claim{Idle: true, soon: true}
 	for i := range queue {
 		e := &queue[i]
-		if e.Terms.Stop == wire.StopSent || !e.Claimed && (e.Hidden || e.Terms.NeedsBatches) {
+		if e.Terms.Stop == wire.StopSent || (!e.Claimed && (e.Hidden || e.Terms.NeedsBatches)) {
 			return true
 		}
 		if e.Claimed {
@@ -241,7 +241,7 @@ func Invites(queue []Entry, c Claim, now time.Time) bool {
 		if !e.Small || !e.FreesPlaceSoon || !e.ready(c, now) {
 			continue
 		}
-		if e.Gate != "" || e.Terms.InTurn && behind(queue, e, now) {
+		if e.Gate != "" || (e.Terms.InTurn && behind(queue, e, now)) {
 			return true
 		}
 	}

@@ -43,7 +43,7 @@ func RankOf(by machine.By, o *Order) Rank {
 
 // managesMark reports whether a person's version replaces those of everybody else. A limited person removes no release.
 func managesMark(by machine.By, mark *wire.ReleaseMark) bool {
-	return by.ManagesAll() || !mark.Removes() && slices.Contains(by.Publishes.Releases, mark.Name)
+	return by.ManagesAll() || (!mark.Removes() && slices.Contains(by.Publishes.Releases, mark.Name))
 }
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.
@@ -99,7 +99,7 @@ func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 		return
 	}
 	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
-		return a.Release.Number == number && (a.Promotion() == b.Promotion || !good && b.Promotion == 0)
+		return a.Release.Number == number && (a.Promotion() == b.Promotion || (!good && b.Promotion == 0))
 	})
 	if !good {
 		return
@@ -225,8 +225,8 @@ func (b *Batch) Revokes() bool { return b.Release != nil && !b.CatchesUp && b.Wo
 
 // FallsWith reports whether the batch still hands out the version that another one Revokes, whose submitter may cancel it.
 func (b *Batch) FallsWith(closed *Batch) bool {
-	mayCancel := closed.Managed || !b.Managed && b.Submitter == closed.Submitter
-	follows := b.CatchesUp && b.Promotion == closed.Promotion || b.Promotion != 0 && closed.Promotion == 0
+	mayCancel := closed.Managed || (!b.Managed && b.Submitter == closed.Submitter)
+	follows := (b.CatchesUp && b.Promotion == closed.Promotion) || (b.Promotion != 0 && closed.Promotion == 0)
 	return follows && *b.Release == *closed.Release && b.Open > 0 && mayCancel
 }
 
@@ -296,7 +296,7 @@ func supersede(orders []*Entry, now time.Time) {
 		repairsFirst := e.Terms.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
-			e.Replaced = ranked.suffice || mine.suffice || e.Merit == Unproven && !mark.Removes()
+			e.Replaced = ranked.suffice || mine.suffice || (e.Merit == Unproven && !mark.Removes())
 		}
 		if e.Terms.Rank == RankOther {
 			own[e.Submitter] = mine.with(e, now)
@@ -318,7 +318,7 @@ func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
 	if !e.early(now) && !e.superseded() {
 		l.due = max(l.due, mark.Number)
 	}
-	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || e.superseded() && e.Merit == Good}
+	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || (e.superseded() && e.Merit == Good)}
 }
 
 // lineUp sorts each run of waiting orders of releases.

@@ -150,7 +150,7 @@ func (o *Order) MoveTo(submitter string, by machine.By) {
 // Sees reports whether a person is allowed to see the order, and to cancel it.
 func (o *Order) Sees(by machine.By) bool {
 	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Terms.NamedAt)) ||
-		!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt))
+		(!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt)))
 }
 
 // Signs says whether the two persons who want the same order ID have a key among the machine's signers.

@@ -81,7 +81,7 @@ func (e *Entry) precedes(own *Entry, now time.Time) bool {
 	if !e.Claimed && e.Terms.Kind == wire.KindUpdate && e.Terms.AwaitsIdle && own.Terms.Release != nil {
 		return false // see occupancy.takeTurn
 	}
-	sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
+	sameLine := own.Terms.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
 	before := e.inLine(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
 	excludes := e.Claimed && (e.Alone || own.Alone)
 	return (sameLine && before) || excludes
@@ -171,7 +171,7 @@ func rebooting(l wire.MachineLifecycle, now time.Time) bool {
 // Overdue reports whether the order is stuck if its machine is present and holds it back (see Stuck).
 func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
-		return o.Code == wire.OrderSurvivors || o.downloads() && o.Terms.Window.longClosed(now)
+		return o.Code == wire.OrderSurvivors || (o.downloads() && o.Terms.Window.longClosed(now))
 	}
 	since := Later(o.SubmittedAt, o.Terms.NotBefore)
 	return o.StateAt(now) == wire.OrderWaiting && now.Sub(since) >= o.Terms.Window.stuckAfter(since)

@@ -105,7 +105,7 @@ func (f *Files) Follow(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(*filesRecord) bool { return false })
-	if err != nil || f.agreed != nil && f.agreed.equal(r.Current) {
+	if err != nil || (f.agreed != nil && f.agreed.equal(r.Current)) {
 		return err
 	}
 	return f.compare(ctx, false)

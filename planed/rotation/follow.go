@@ -24,7 +24,7 @@ func (s *State) Kept() []Holding {
 		kept = []Holding{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
 	}
 	return slices.DeleteFunc(kept, func(h Holding) bool {
-		return h.Digest.IsZero() || s.Running() && !s.Run.ProvedAt.IsZero() && h.Version != s.Target()
+		return h.Digest.IsZero() || (s.Running() && !s.Run.ProvedAt.IsZero() && h.Version != s.Target())
 	})
 }
 

@@ -141,7 +141,7 @@ func (s *State) Accepts(version int64, digest secret.Digest) bool {
 		return false
 	}
 	if !s.Running() {
-		return version == s.Version && digest == s.Digest || version == s.Second && digest == s.SecondDigest
+		return (version == s.Version && digest == s.Digest) || (version == s.Second && digest == s.SecondDigest)
 	}
 	r := s.Run
 	narrow := r.Step == wire.StepNarrow
@@ -229,7 +229,7 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 // ended. Machines that use the missing value then fetch the remaining one.
 func (s *State) adoptOne(only Holding, secondary *Holding, now time.Time) ([]audit.Event, error) {
 	r := s.Run
-	if secondary != nil || only.Version == r.From && r.ToDigest.IsZero() {
+	if secondary != nil || (only.Version == r.From && r.ToDigest.IsZero()) {
 		return nil, nil
 	}
 	if r.Step == wire.StepNarrow {
@@ -314,7 +314,7 @@ func (s *State) Start(b Begin, now time.Time) ([]audit.Event, error) {
 			return nil, ErrDrill
 		case !s.Run.Drill && b.Drill:
 			return nil, ErrRotation
-		case b.Signing != nil && (s.Run.Back || b.Signing.Signed != s.Run.ToSigned && b.Signing.Digest != s.Run.ToDigest):
+		case b.Signing != nil && (s.Run.Back || (b.Signing.Signed != s.Run.ToSigned && b.Signing.Digest != s.Run.ToDigest)):
 			return nil, ErrOther
 		}
 		return nil, nil

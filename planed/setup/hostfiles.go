@@ -100,7 +100,7 @@ func anyAlong(path string, matches func(os.FileInfo) bool) bool {
 func isOnlyRoots(path string) bool {
 	return !anyAlong(path, func(info os.FileInfo) bool {
 		owner := ownerOf(info)
-		return owner.Uid != 0 || info.Mode()&0o002 != 0 || info.Mode()&0o020 != 0 && owner.Gid != 0
+		return owner.Uid != 0 || info.Mode()&0o002 != 0 || (info.Mode()&0o020 != 0 && owner.Gid != 0)
 	})
 }
 

@@ -35,7 +35,7 @@ func (u unit) isOurs(ctx context.Context, loadState string) bool {
 		return false
 	}
 	text, _ := readFile(u.localFile())
-	return loadState == "not-found" || strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localFile()
+	return loadState == "not-found" || (strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localFile())
 }
 
 // source returns the path of the unit's program in the installation that runs now.

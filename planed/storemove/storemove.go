@@ -229,7 +229,7 @@ func (m *move) toFile(ctx context.Context) error {
 // completes.
 func (m *move) fetch(ctx context.Context, token string) error {
 	switch old, err := bolt.FenceOf(m.path); {
-	case err == nil && old == "" || errors.Is(err, bolt.ErrInUse):
+	case (err == nil && old == "") || errors.Is(err, bolt.ErrInUse):
 		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it elsewhere")
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")

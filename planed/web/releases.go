@@ -137,7 +137,7 @@ func nameTest(words []string) func(*wire.Machine) bool {
 
 // versionsFor returns the versions that select a machine, and counts it for its ring.
 func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Release, belongs bool) {
-	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced || m.Admission != nil && m.Admission.Expired {
+	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
 		return versions, false
 	}
 	if i := slices.IndexFunc(r.good, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {

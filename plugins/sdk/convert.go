@@ -97,7 +97,7 @@ func factsFromWire(p *hostv1.Facts) Facts {
 		DataDir:   p.GetDataDir(), CredentialWriteError: p.GetCredentialWriteError(),
 		Scope: Scope(p.GetScope()), ServiceManager: p.GetServiceManager(), ServiceNeeds: p.GetServiceNeeds(),
 	}
-	if p.GetClockOffsetMs() != 0 || p != nil && p.ClockOffsetMs != nil {
+	if p.GetClockOffsetMs() != 0 || (p != nil && p.ClockOffsetMs != nil) {
 		d := clampMillis(p.GetClockOffsetMs())
 		f.ClockOffset = &d
 	}

@@ -173,7 +173,7 @@ func (d Description) Check() error {
 			}
 		}
 	}
-	if len(d.Ways) > 16 || len(d.Ways) > 0 && d.Kind != KindTransport {
+	if len(d.Ways) > 16 || (len(d.Ways) > 0 && d.Kind != KindTransport) {
 		return bad("it lists %d ways to connect; only a transport can list them, and the limit is 16", len(d.Ways))
 	}
 	for _, w := range d.Ways {
@@ -181,7 +181,7 @@ func (d Description) Check() error {
 			return bad("the way to connect %q is empty, too long, or contains control characters", w)
 		}
 	}
-	if len(d.Options) > 32 || len(d.Options) > 0 && d.Kind != KindTransport {
+	if len(d.Options) > 32 || (len(d.Options) > 0 && d.Kind != KindTransport) {
 		return bad("it lists %d options; only a transport can list them, and the limit is 32", len(d.Options))
 	}
 	for key, help := range d.Options {
@@ -189,7 +189,7 @@ func (d Description) Check() error {
 			return bad("the option %q needs a key of up to 32 lower-case letters, digits and dashes, and one line of help", key)
 		}
 	}
-	if len(d.Needs) > 16 || len(d.Needs) > 0 && d.Kind != KindService {
+	if len(d.Needs) > 16 || (len(d.Needs) > 0 && d.Kind != KindService) {
 		return bad("it has %d entries in Needs; only a service manager can list them, and the limit is 16", len(d.Needs))
 	}
 	for _, n := range d.Needs {
@@ -206,7 +206,7 @@ func (d Description) Check() error {
 // printable reports whether s is valid UTF-8, has no control characters and is at most `max` bytes long.
 func printable(s string, max int) bool {
 	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
-		return r < 0x20 || r >= 0x7f && r < 0xa0
+		return r < 0x20 || (r >= 0x7f && r < 0xa0)
 	})
 }
 

@@ -133,7 +133,7 @@ func whenIdle(ctx context.Context, in *install.Env, limit time.Duration, do func
 	}
 	for end := time.Now().Add(limit); ; {
 		doc, err := do(ctx)
-		if err == nil || fault.Of(err).Code != wire.CodeDeferred || limit > 0 && time.Now().After(end) {
+		if err == nil || fault.Of(err).Code != wire.CodeDeferred || (limit > 0 && time.Now().After(end)) {
 			return doc, err
 		}
 		if !waiting {

@@ -78,7 +78,7 @@ type bundleDoc struct {
 
 func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	out := opts.out
-	if st, err := os.Lstat(out); out == "" || out == "-" || err == nil && !st.Mode().IsRegular() {
+	if st, err := os.Lstat(out); out == "" || out == "-" || (err == nil && !st.Mode().IsRegular()) {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
 	p, err := c.Factory.Plane()

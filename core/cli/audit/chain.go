@@ -51,7 +51,7 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 		// The plane logs the wire.ActionAuditPrune entry before it deletes the old entries. If the plane was
 		// interrupted in between, "through" can be higher than the number of the last entry that was actually
 		// deleted.
-		c.recorded = c.recorded || err == nil && through >= c.removed.Seq
+		c.recorded = c.recorded || (err == nil && through >= c.removed.Seq)
 	}
 	c.head = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}
 	return nil

@@ -26,7 +26,7 @@ const selectedMachine = "*"
 func parsePlace(word string) copyPlace {
 	colon := strings.IndexByte(word, ':')
 	slash := strings.IndexByte(word, '/')
-	if colon <= 0 || slash >= 0 && slash < colon {
+	if colon <= 0 || (slash >= 0 && slash < colon) {
 		return copyPlace{word: word, path: word}
 	}
 	return copyPlace{word: word, machine: word[:colon], path: word[colon+1:]}

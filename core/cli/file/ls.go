@@ -110,7 +110,7 @@ func (l *listing) add(entry wire.FileInfo) error {
 	if len(l.unprinted) > listAtMost || l.unprintedBytes > listBytes {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).WithHint("use --jsonl")
 	}
-	if l.call.JSON || len(l.unprinted) < sortAtMost && l.unprintedBytes < sortBytes {
+	if l.call.JSON || (len(l.unprinted) < sortAtMost && l.unprintedBytes < sortBytes) {
 		return nil
 	}
 	err := printFiles(l.call, l.unprinted)

@@ -133,7 +133,7 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 
 // isRemark reports whether a row is a comment, or Excel's line that names the separator.
 func isRemark(first string, rest []string) bool {
-	return strings.HasPrefix(first, "# ") || strings.HasPrefix(first, "sep=") || strings.HasPrefix(first, "#") && len(rest) == 0
+	return strings.HasPrefix(first, "# ") || strings.HasPrefix(first, "sep=") || (strings.HasPrefix(first, "#") && len(rest) == 0)
 }
 
 func deviceColumns(header []string, notef func(string, ...any)) ([]string, error) {

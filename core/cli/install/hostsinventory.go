@@ -154,7 +154,7 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 		}
 		var text string
 		var number json.Number
-		if json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil || strings.Contains(text, "{{") {
+		if (json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil) || strings.Contains(text, "{{") {
 			return "", fmt.Errorf("%s is a template or is encrypted, so only Ansible knows its value", name)
 		}
 		return cmp.Or(text, number.String()), nil

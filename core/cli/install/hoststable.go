@@ -83,7 +83,7 @@ func noteOddLabel(column string, notef func(string, ...any)) {
 func isTable(file string, text []byte) bool {
 	_, header := openTable(text)
 	hasOption := slices.ContainsFunc(header, func(h string) bool { return strings.Contains(h, "=") })
-	return len(header) > 1 && !hasOption || header != nil && strings.HasSuffix(strings.ToLower(file), ".csv")
+	return (len(header) > 1 && !hasOption) || (header != nil && strings.HasSuffix(strings.ToLower(file), ".csv"))
 }
 
 func parseTable(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {

@@ -58,7 +58,7 @@ func checkNaming(name string, labels map[string]string) error {
 func noteGivenName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
 	entry, err := p.Entries().Get(m.ID)
 	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
-	if err != nil || o.Name != m.Name && !accepted {
+	if err != nil || (o.Name != m.Name && !accepted) {
 		return err
 	}
 	return p.Changes().NoteName(m.ID, m.Name)

@@ -160,7 +160,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 	for _, l := range r.byHost[o.Host] {
 		flags, err := sshconfig.FlagsOf(l.SSHArgs)
 		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
-		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || o.Scope != "" && o.Scope != l.Scope {
+		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
 			continue
 		}
 		if o.Sudo && l.Account != "root" {

@@ -27,7 +27,7 @@ import (
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
 
 func isLabelChange(arg string) bool {
-	return strings.Contains(arg, "=") || arg != "-" && strings.HasSuffix(arg, "-")
+	return strings.Contains(arg, "=") || (arg != "-" && strings.HasSuffix(arg, "-"))
 }
 
 func labelCommand(via reach.Reach) *command.Command {

@@ -51,7 +51,7 @@ func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) e
 			return err
 		}
 		m.Name = cmp.Or(entry.Name, m.Name)
-		unconfirmed := entry.HasOwnName() || entry.ID != "" && entry.Name == ""
+		unconfirmed := entry.HasOwnName() || (entry.ID != "" && entry.Name == "")
 		if unconfirmed || p.Entries().CheckNameIsFree(m.ID, m.Name) != nil {
 			m.Name = m.ID
 		}

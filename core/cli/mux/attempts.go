@@ -49,7 +49,7 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, pending := l.gathered[h.Plane][h.Machine]
-	if !linked || !pending && link.Last == "ok" && attempt.Last == "ok" {
+	if !linked || (!pending && link.Last == "ok" && attempt.Last == "ok") {
 		return
 	}
 	if l.gathered == nil {

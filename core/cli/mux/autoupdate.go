@@ -49,7 +49,7 @@ func newAutoUpdater(e *muxEnv) *autoUpdater {
 // the update.
 func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	when := m.Hello.Updates
-	if when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice || !backoff.Sleep(ctx, updateAfter) {
+	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateAfter) {
 		return
 	}
 	dirs := u.ArtifactDirs()

@@ -44,7 +44,7 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 	if !outputs.Depot.Reaches(machines[0]) {
 		return false, nil
 	}
-	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
+	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
 		return true, noOutput(o)
 	}
 	one := fanout.Alone(c, machines[0])

@@ -78,7 +78,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return r.ofBatch(ctx, c, finder, found)
 	}
 	o := found.Orders[0]
-	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
+	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
 		return noOutput(o)
 	}
 	if settled, err := r.withDepot(ctx, c, finder, o); settled {

@@ -41,7 +41,7 @@ Variables and input are not written. This command requires a member with full ac
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			name, version, named := strings.Cut(opts.version, "=")
-			if named && version == "" || opts.dir == "" {
+			if (named && version == "") || opts.dir == "" {
 				return fault.Usagef("VERSION and DIR must not be empty")
 			}
 			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {

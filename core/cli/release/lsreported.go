@@ -42,7 +42,7 @@ func lacksTeam(c *factory.Call, err error) bool {
 		return false
 	}
 	p, err := c.Factory.Plane()
-	return c.Factory.Identity.HasToken() || err == nil && p.Login().HasLimitedKey()
+	return c.Factory.Identity.HasToken() || (err == nil && p.Login().HasLimitedKey())
 }
 
 // listReported prints the versions that machines have reported to the plane.
@@ -79,7 +79,7 @@ func byRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease
 	having := map[string][]reportedMachine{}
 	for _, m := range machines {
 		for _, has := range m.Has {
-			if has.Removes() || len(names) > 0 && !slices.Contains(names, has.Name) {
+			if has.Removes() || (len(names) > 0 && !slices.Contains(names, has.Name)) {
 				continue
 			}
 			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Version: has.Version, MachineRef: wire.RefTo(m.ID, m.Name)}

@@ -63,7 +63,7 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 	}
 	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
 	mover := &leavingMover{call: c.Call, client: client, leaves: func(s wire.RotationStraggler) bool {
-		return opts.leaveAbsent && isAway(s) || files.HasJoinToken(s.Machine)
+		return (opts.leaveAbsent && isAway(s)) || files.HasJoinToken(s.Machine)
 	}}
 	return runRollout(ctx, silenced(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
 }
@@ -97,7 +97,7 @@ type leavingMover struct {
 }
 
 func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
-	if m.refused || r.Drill || r.Step != wire.StepRoll && r.Step != wire.StepProve {
+	if m.refused || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
 		return
 	}
 	request := wire.RotationRequest{Action: wire.RotationLeave}

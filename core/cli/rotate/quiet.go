@@ -75,7 +75,7 @@ func (l *failureLog) summary(err error, machines int) error {
 		return &command.Exit{Status: fault.NotYet}
 	}
 	exit, wordless := errors.AsType[*command.Exit](err)
-	if !wordless || exit.Status != fault.Partial && len(l.lines) == 0 {
+	if !wordless || (exit.Status != fault.Partial && len(l.lines) == 0) {
 		return err
 	}
 	slices.Sort(l.lines)

@@ -100,7 +100,7 @@ func isSelector(name string) bool { return strings.Contains(name, "=") }
 // resumes reports whether the command continues a running rotation instead of starting one. That is the case
 // with --resume, and for `fleet rotate url` and `fleet rotate ca` when neither --to nor --abort is given.
 func (o rolloutOptions) resumes(kind string) bool {
-	return o.resume || kind != wire.MaterialGate && !o.abort && !o.toSet
+	return o.resume || (kind != wire.MaterialGate && !o.abort && !o.toSet)
 }
 
 // fetchRotation returns the current state of a rotation.

@@ -18,7 +18,7 @@ import (
 // bundle may be old (R49). An approval itself has no room for them. It does not wait for the machines.
 func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.Lists().Deliverable()
-	if inForce == nil || len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0 {
+	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0) {
 		return err // every bundle of the team has that list
 	}
 	list, err := p.Lists().ForMachines()

@@ -171,7 +171,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 // explainRefusedSince adds the command without --since to a refusal of that flag. It returns other errors unchanged.
 func (r *removeOptions) explainRefusedSince(err error) error {
 	f := fault.Of(err)
-	if r.Since.IsZero() || f.Code != "team_no_record" && f.Code != "team_not_upgraded" {
+	if r.Since.IsZero() || (f.Code != "team_no_record" && f.Code != "team_not_upgraded") {
 		return err
 	}
 	words := []string{"team", "rm", r.Name, "--distrust"}

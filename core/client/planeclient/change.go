@@ -47,7 +47,7 @@ func (c *Client) change(ctx context.Context, method, path string, in, out any) e
 	}
 	err := c.do(ctx, method, path, in, out)
 	var f *fault.Error
-	if c.signer == nil || !errors.As(err, &f) || f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired {
+	if c.signer == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
 		return err
 	}
 	as := *c

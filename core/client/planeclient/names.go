@@ -45,7 +45,7 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 		}
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			m := r.Machine
-			if fits := m.ID == r.Word || !wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word); !fits || !complete(&m) {
+			if fits := m.ID == r.Word || (!wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word)); !fits || !complete(&m) {
 				return c.incomplete()
 			}
 			found[r.Word] = m

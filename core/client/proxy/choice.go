@@ -23,7 +23,7 @@ func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	}
 	switch c.Value.Reveal() {
 	case "":
-		if login.URL.Empty() || stored != nil && stored.Chosen {
+		if login.URL.Empty() || (stored != nil && stored.Chosen) {
 			return nil
 		}
 	case Login:

@@ -121,7 +121,7 @@ func Failure(err error) error {
 		return errSilent
 	}
 	op, ok := errors.AsType[*net.OpError](err)
-	if !ok || op.Op != "proxyconnect" && !strings.HasPrefix(op.Op, "socks") {
+	if !ok || (op.Op != "proxyconnect" && !strings.HasPrefix(op.Op, "socks")) {
 		return nil
 	}
 	var errno syscall.Errno

@@ -57,7 +57,7 @@ func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
 
 // unsupported reports whether the bucket has refused an upload for good, or has not stored it.
 func unsupported(err error) bool {
-	return errors.Is(err, depot.ErrMissing) || errors.As(err, new(*depot.Refusal)) && !busy(err)
+	return errors.Is(err, depot.ErrMissing) || (errors.As(err, new(*depot.Refusal)) && !busy(err))
 }
 
 // try stores an object with a grant, and reads it back.

@@ -269,7 +269,7 @@ func (s shelf) sweep(ctx context.Context) {
 		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
 			err = s.remove(ctx, name)
 		}
-		if err != nil && !errors.Is(err, depot.ErrMissing) || s.remove(ctx, endsDir+marker) != nil {
+		if (err != nil && !errors.Is(err, depot.ErrMissing)) || s.remove(ctx, endsDir+marker) != nil {
 			return
 		}
 	}

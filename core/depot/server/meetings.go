@@ -19,7 +19,7 @@ const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r
 // meet lets a party wait at its place, and joins it with the other party.
 func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	name, party := r.PathValue("place"), depot.Party(r.PathValue("party"))
-	if !placeName.MatchString(name) || party != depot.Person && party != depot.Machine || r.Header.Get("Upgrade") != depot.UpgradeMeeting {
+	if !placeName.MatchString(name) || (party != depot.Person && party != depot.Machine) || r.Header.Get("Upgrade") != depot.UpgradeMeeting {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
 	terms, err := s.authorize(r, depot.MeetingSlot(name, party))
@@ -73,7 +73,7 @@ func (s *Server) watchPlaces(ctx context.Context) {
 		}
 		keys, err := s.knownKeys()
 		s.places.cut(func(signer string, until time.Time) bool {
-			return !s.now().Before(until) || err == nil && !mayMeet(keys, signer)
+			return !s.now().Before(until) || (err == nil && !mayMeet(keys, signer))
 		})
 	}
 }

@@ -69,7 +69,7 @@ func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
 
 func (c cachedTeam) refreshed(path string) (cachedTeam, error) {
 	file, err := os.Stat(path)
-	if err != nil || os.SameFile(file, c.file) && file.ModTime().Equal(c.file.ModTime()) && file.Size() == c.file.Size() {
+	if err != nil || (os.SameFile(file, c.file) && file.ModTime().Equal(c.file.ModTime()) && file.Size() == c.file.Size()) {
 		return c, err
 	}
 	text, err := artifact.ReadFile(path, signerfile.MaxTeamText)

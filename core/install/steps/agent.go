@@ -141,7 +141,7 @@ func (inst *Installation) AskAgent(ctx context.Context) (id wire.Identity, why s
 	}
 	defer a.Close()
 	id, err = a.Identity(ctx)
-	if err != nil || id.Row != nil && id.Row.Fresh {
+	if err != nil || (id.Row != nil && id.Row.Fresh) {
 		return id, "", err
 	}
 	st, err := a.Status(ctx)
@@ -185,7 +185,7 @@ func (inst *Installation) restartInto(ctx context.Context, request func(context.
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	before, err := inst.statusThen(ctx, func(a Agent) error { return request(ctx, a) })
-	if before.StartedAt == nil || err != nil && fault.Of(err).Exit != fault.Unreachable {
+	if before.StartedAt == nil || (err != nil && fault.Of(err).Exit != fault.Unreachable) {
 		return err
 	}
 	pauses := agentPauses()

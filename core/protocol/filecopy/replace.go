@@ -167,7 +167,7 @@ func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *
 // to do that, the copy fails: it must not silently change who owns the file.
 func own(file *os.File, old *unix.Stat_t) error {
 	now, err := statFile(file)
-	if err != nil || now.Uid == old.Uid && now.Gid == old.Gid {
+	if err != nil || (now.Uid == old.Uid && now.Gid == old.Gid) {
 		return err
 	}
 	uid := -1

@@ -41,7 +41,7 @@ func NewCode() Code {
 // ParseCode reads a short or a long code, with the same tolerance as wire.NormalCode.
 func ParseCode(typed string) (c Code, ok bool) {
 	letters, ok := wire.CodeLetters(typed)
-	if !ok || len(letters) != wire.CodeLength && len(letters) != LongCodeLength {
+	if !ok || (len(letters) != wire.CodeLength && len(letters) != LongCodeLength) {
 		return Code{}, false
 	}
 	return Code{Short: letters[:wire.CodeLength], Secret: secret.Of(letters[wire.CodeLength:])}, true

@@ -188,7 +188,7 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 				return fmt.Errorf("the key %s appears twice", key.Fingerprint)
 			}
 			seen[key.Fingerprint] = true
-			hasAdmin = hasAdmin || m.Admin && key.Kind() == wire.SignerFull
+			hasAdmin = hasAdmin || (m.Admin && key.Kind() == wire.SignerFull)
 		}
 	}
 	if slices.ContainsFunc(slices.Concat(r.Returned, r.Kept), func(f string) bool { return !wire.IsFingerprint(f) }) {

@@ -47,7 +47,7 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 		last.Former = nil // the chain shows what a list follows
 	}
 	isPinned := len(u.History.Lists) > 0
-	if sent.TakeOver && (IsForeign(err) || isPinned && errors.Is(err, ErrGap)) {
+	if sent.TakeOver && (IsForeign(err) || (isPinned && errors.Is(err, ErrGap))) {
 		next, err = Begin(u)
 		last = signerfile.TeamRecord{}
 	}

@@ -74,7 +74,7 @@ func (d *OrderDepot) valid() bool {
 // Content returns the part that says what the order does, or nil if the depot only gets the output. The rest differs
 // between two submissions of the same order. d may be nil.
 func (d *OrderDepot) Content() *OrderDepot {
-	if d == nil || d.Files == nil && len(d.Fetch) == 0 {
+	if d == nil || (d.Files == nil && len(d.Fetch) == 0) {
 		return nil
 	}
 	content := &OrderDepot{Fetch: d.Fetch}

@@ -32,7 +32,7 @@ func IsMachineID(s string) bool {
 		return false
 	}
 	for _, c := range s[len(MachineIDPrefix):] {
-		if !(c >= 'a' && c <= 'z' || c >= '2' && c <= '7') {
+		if !((c >= 'a' && c <= 'z') || (c >= '2' && c <= '7')) {
 			return false
 		}
 	}

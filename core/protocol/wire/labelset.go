@@ -28,7 +28,7 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 	var terms []string
 	for rest, more := selector, selector != ""; more; {
 		open := strings.IndexByte(rest, '(')
-		if comma := strings.IndexByte(rest, ','); open < 0 || comma >= 0 && comma < open {
+		if comma := strings.IndexByte(rest, ','); open < 0 || (comma >= 0 && comma < open) {
 			var term string
 			term, rest, more = strings.Cut(rest, ",")
 			term = strings.TrimSpace(term)
@@ -56,7 +56,7 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 
 func labelSetOf(head, values string) (set LabelSet, valid bool) {
 	words := strings.Fields(head)
-	if len(words) != 2 || CheckName(words[0]) != nil || words[1] != "in" && words[1] != "notin" {
+	if len(words) != 2 || CheckName(words[0]) != nil || (words[1] != "in" && words[1] != "notin") {
 		return set, false
 	}
 	set = LabelSet{Key: words[0], Not: words[1] == "notin"}

@@ -168,7 +168,7 @@ func (b jsonText) float(before string, f *float64) jsonText {
 	switch b = b.raw(before); {
 	case f == nil:
 		return b.raw("null")
-	case *f == 0 || *f >= 1e-6 && *f < 1e21: // encoding/json writes no exponent in this range
+	case *f == 0 || (*f >= 1e-6 && *f < 1e21): // encoding/json writes no exponent in this range
 		return strconv.AppendFloat(b, *f, 'f', -1, 64)
 	}
 	return b.unusual(*f)

@@ -211,7 +211,7 @@ func (o *Order) NeedsBatches() bool {
 }
 
 // BringsFiles reports whether the command gets a directory $FLEET_FILES.
-func (o *Order) BringsFiles() bool { return o.Each != nil || o.Depot != nil && o.Depot.Files != nil }
+func (o *Order) BringsFiles() bool { return o.Each != nil || (o.Depot != nil && o.Depot.Files != nil) }
 
 // NewOrderID returns a new random ID for an order.
 func NewOrderID() string {

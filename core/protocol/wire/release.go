@@ -131,7 +131,7 @@ func ParseReleaseConditions(lines string) (conditions Selector, err error) {
 		if compares {
 			name, not = strings.CutSuffix(name, "!")
 		}
-		if CheckReleaseName(name) != nil || version != "" && CheckReleaseVersion(version) != nil {
+		if CheckReleaseName(name) != nil || (version != "" && CheckReleaseVersion(version) != nil) {
 			return nil, fmt.Errorf("%.100q is not a condition of the form NAME, NAME=VERSION or NAME!=VERSION", line)
 		}
 		conditions = append(conditions, SelectorTerm{Key: name, Value: version, Not: not})

@@ -107,7 +107,7 @@ func (s Signer) ViewsOnly() bool { return s.Limits != nil && s.Limits.View }
 
 // MayPublish reports whether the key may write versions of a release, unless it has expired.
 func (s Signer) MayPublish(release string) bool {
-	return !s.Confined() || !s.ViewsOnly() && slices.Contains(s.Limits.Releases, release)
+	return !s.Confined() || (!s.ViewsOnly() && slices.Contains(s.Limits.Releases, release))
 }
 
 // End returns when the key's time runs out, or the zero time.

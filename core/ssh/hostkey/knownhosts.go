@@ -84,7 +84,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 		if err != nil && (mayRevoke(line, name) || mayRevoke(line, withoutPort)) {
 			return nil, fmt.Errorf("%s:%d: the revoked key is malformed", file, number)
 		}
-		if err != nil || marker != "" && marker != markAuthority && marker != markRevoked {
+		if err != nil || (marker != "" && marker != markAuthority && marker != markRevoked) {
 			continue
 		}
 		l := Line{File: file, Number: number, Marker: marker, Key: key}

@@ -110,7 +110,7 @@ func (s *Store) List() ([]Entry, error) {
 	}
 	sort.SliceStable(f.Entries, func(i, j int) bool {
 		a, b := f.Entries[i], f.Entries[j]
-		return a.Name < b.Name || a.Name == b.Name && a.Chain < b.Chain
+		return a.Name < b.Name || (a.Name == b.Name && a.Chain < b.Chain)
 	})
 	return f.Entries, nil
 }

@@ -91,7 +91,7 @@ func (c *Config) NotHonoured() []Line {
 			l.Value = "default " + seconds // fleet honours RekeyLimit's data limit, but not its time limit
 			out = append(out, l)
 		}
-		if supported[l.Keyword] || slices.Contains(c.defaults.all(l.Keyword), l.Value) || isNone(l.Value) && !c.defaults.has(l.Keyword) {
+		if supported[l.Keyword] || slices.Contains(c.defaults.all(l.Keyword), l.Value) || (isNone(l.Value) && !c.defaults.has(l.Keyword)) {
 			continue
 		}
 		out = append(out, l)

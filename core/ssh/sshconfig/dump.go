@@ -101,5 +101,5 @@ func splitFiles(value string) []string {
 }
 
 func startsFile(s string) bool {
-	return isNone(s) || s != "" && strings.ContainsRune("/~%", rune(s[0])) || strings.HasPrefix(s, "${")
+	return isNone(s) || (s != "" && strings.ContainsRune("/~%", rune(s[0]))) || strings.HasPrefix(s, "${")
 }

@@ -97,9 +97,9 @@ func arguments(line, keyword string) (words []string, ok bool) {
 		var word strings.Builder
 		quote := byte(0)
 		i := 0
-		for ; i < len(rest) && (quote != 0 || rest[i] != ' ' && rest[i] != '\t'); i++ {
+		for ; i < len(rest) && (quote != 0 || (rest[i] != ' ' && rest[i] != '\t')); i++ {
 			switch c := rest[i]; {
-			case c == '\\' && i+1 < len(rest) && (strings.IndexByte(`'"\`, rest[i+1]) >= 0 || quote == 0 && rest[i+1] == ' '):
+			case c == '\\' && i+1 < len(rest) && (strings.IndexByte(`'"\`, rest[i+1]) >= 0 || (quote == 0 && rest[i+1] == ' ')):
 				i++
 				word.WriteByte(rest[i])
 			case quote == 0 && (c == '"' || c == '\''):

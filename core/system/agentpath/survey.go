@@ -36,7 +36,7 @@ func (h Host) Line() []byte { return []byte(h.Digest + " " + h.Name + "\n") }
 func PerHost(data string) bool {
 	dir, id := path.Split(data)
 	return path.Base(dir) == "fleet-agent" && dir != "/var/lib/fleet-agent/" &&
-		(id == "local" || len(id) == 16 && strings.Trim(id, "0123456789abcdef") == "")
+		(id == "local" || (len(id) == 16 && strings.Trim(id, "0123456789abcdef") == ""))
 }
 
 // SurveyScript lists installations without changing anything. $1 is the data directory that Resolve computes. The

@@ -36,7 +36,7 @@ func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
 	var exit *exec.ExitError
-	if err := cmd.Run(); err != nil && (ctx.Err() != nil || !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay)) {
+	if err := cmd.Run(); err != nil && (ctx.Err() != nil || (!errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay))) {
 		return nil, fmt.Errorf("cannot run a script: %w", cmp.Or(ctx.Err(), err))
 	}
 	return &Result{Stdout: stdout.kept, Truncated: stdout.cut, Exit: cmd.ProcessState.ExitCode(),

@@ -61,7 +61,7 @@ func privateDir(dir string) (owner int, err error) {
 	switch {
 	case st.Mode()&fs.ModeSymlink != 0:
 		return -1, fmt.Errorf("%s is a symbolic link: %w", dir, ErrForeign)
-	case !ok || int(sys.Uid) != me && me != 0:
+	case !ok || (int(sys.Uid) != me && me != 0):
 		return -1, fmt.Errorf("%s does not belong to uid %d: %w", dir, me, ErrForeign)
 	case st.Mode().Perm()&0o077 != 0:
 		return -1, fmt.Errorf("%s has mode %04o: %w", dir, st.Mode().Perm(), ErrForeign)

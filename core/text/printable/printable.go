@@ -48,8 +48,8 @@ func harmless[T string | []byte](s T, lines bool) bool {
 // hidden reports whether r is a control character or is invisible, such as a bidirectional mark or a
 // zero-width character.
 func hidden(r rune) bool {
-	return r < ' ' || r >= 0x7f && r < 0xa0 ||
-		r >= 0xa0 && (unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Other_Default_Ignorable_Code_Point))
+	return r < ' ' || (r >= 0x7f && r < 0xa0) ||
+		(r >= 0xa0 && (unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Other_Default_Ignorable_Code_Point)))
 }
 
 // appendEscaped appends s with escapes for hidden characters and invalid UTF-8. If "lines" is true, line breaks and
@@ -104,7 +104,7 @@ func (l *lineWriter) Write(p []byte) (int, error) {
 	whole := len(text)
 	for i := 1; i <= min(utf8.UTFMax, len(text)); i++ {
 		if c := text[len(text)-i]; utf8.RuneStart(c) {
-			if !utf8.FullRune(text[len(text)-i:]) || i == 1 && c == '\r' {
+			if !utf8.FullRune(text[len(text)-i:]) || (i == 1 && c == '\r') {
 				whole -= i
 			}
 			break

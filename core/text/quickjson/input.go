@@ -84,7 +84,7 @@ func (in *input) string() (string, bool) {
 func (in *input) number() string {
 	start := in.at
 	in.takeByte('-')
-	if !in.takeByte('0') && !in.digits() || in.takeByte('.') && !in.digits() {
+	if (!in.takeByte('0') && !in.digits()) || (in.takeByte('.') && !in.digits()) {
 		return ""
 	}
 	return in.text[start:in.at]

@@ -77,7 +77,7 @@ func hasColonAddress(t string) bool {
 		return false
 	}
 	for start := range len(t) {
-		if !hex(t[start]) || start > 0 && !punctuation(t[start-1]) {
+		if !hex(t[start]) || (start > 0 && !punctuation(t[start-1])) {
 			continue
 		}
 		for end := start + 1; end <= min(len(t), start+maxAddress); end++ {

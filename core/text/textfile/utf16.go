@@ -20,7 +20,7 @@ func asUTF8(in *bufio.Reader) *bufio.Reader {
 			return order.Uint16(b[2*i:])
 		}
 		ascii := func(i int) bool { return unit(i) > 0 && unit(i) < utf8.RuneSelf }
-		if unit(0) == 0xfeff || ascii(0) && ascii(1) {
+		if unit(0) == 0xfeff || (ascii(0) && ascii(1)) {
 			return bufio.NewReader(&ending{in: &utf16Reader{in: in, order: order}})
 		}
 	}

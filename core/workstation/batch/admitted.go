@@ -42,7 +42,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 		return known, err
 	}
 	oneTime, err := f.Plane.Admissions().OneTimeKeys(m.ID)
-	if err != nil || kept.Secret.Empty() && oneTime.Signing == "" {
+	if err != nil || (kept.Secret.Empty() && oneTime.Signing == "") {
 		return known, err
 	}
 	row, err := f.Client.Machine(ctx, m.ID)
@@ -101,7 +101,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 		}
 		address, err := p.by.findAddress(ctx, a.Machine) // findAddresses reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || err == nil && p.by.isNewcomer(ctx, a.ID, address) {
+		if notJoined || (err == nil && p.by.isNewcomer(ctx, a.ID, address)) {
 			a.older = false
 			a.lacks = nil
 			a.withoutPuts = nil

@@ -171,7 +171,7 @@ func (f *Finder) needsNoRetry(b wire.Batch) bool {
 	if f.Plane.Team().Mode().HasChain() {
 		return b.State == wire.BatchDone && b.Counts.Succeeded == b.Counts.All
 	}
-	return b.State == wire.BatchCancelled || b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All
+	return b.State == wire.BatchCancelled || (b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All)
 }
 
 // TryToFree is FreeFiles with the client's depot, for a command that has another purpose.

@@ -52,7 +52,7 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 func (p *Plan) correctRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
-		r.splitMachines(func(a *Addressee) bool { return a.Order.ID != "" || a.lost && !r.taken[a.ID] })
+		r.splitMachines(func(a *Addressee) bool { return a.Order.ID != "" || (a.lost && !r.taken[a.ID]) })
 		for _, a := range r.addressees {
 			if a.Order.ID != "" {
 				r.Submitter = a.Order.Submitter // a token may act for another person than the one who logged in

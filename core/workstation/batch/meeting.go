@@ -61,7 +61,7 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 // ableToMeet returns an addressee for each machine, with its address or with the reason why it cannot come.
 func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
 	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
-	if older.Plane[wire.FeatureMeetings] || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
+	if older.Plane[wire.FeatureMeetings] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
 		return nil, tooold.Plane("for relayed connections")
 	}
 	if err != nil {

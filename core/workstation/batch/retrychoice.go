@@ -54,7 +54,7 @@ func wasWithdrawn(o wire.OrderRecord) bool {
 
 // Repeats reports whether a retry repeats the order.
 func (n *Named) Repeats(o wire.OrderRecord) bool {
-	return needsRetry(o) || n.WithCancelled && wasWithdrawn(o)
+	return needsRetry(o) || (n.WithCancelled && wasWithdrawn(o))
 }
 
 func needsRetry(o wire.OrderRecord) bool {

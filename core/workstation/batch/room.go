@@ -249,4 +249,4 @@ func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 
 // Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,
 // fleet does not know.
-func (a *Addressee) Uploads() bool { return a.Known || a.order != nil && a.order.Depot != nil }
+func (a *Addressee) Uploads() bool { return a.Known || (a.order != nil && a.order.Depot != nil) }

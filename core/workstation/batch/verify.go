@@ -26,7 +26,7 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	}
 	sameCommand := len(tickets) == 0 || tickets[0].Digest == o.Proof.Digest
 	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.Machines().ExpectsProofs()
-	if signed && sameCommand || oldPlane {
+	if (signed && sameCommand) || oldPlane {
 		return nil
 	}
 	o.State = wire.OrderInterrupted

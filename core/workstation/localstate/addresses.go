@@ -41,7 +41,7 @@ func (s Machines) Address(machine string) (a Address, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(s.plane.file(addressDir, machine), &a); err != nil || a.Value != "" && a.Name != "" {
+	if err := durable.ReadJSON(s.plane.file(addressDir, machine), &a); err != nil || (a.Value != "" && a.Name != "") {
 		return a, err
 	}
 	shared, err := s.plane.Entries().sharedMachines()

@@ -78,7 +78,7 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 		if err != nil {
 			return nil, err
 		}
-		if choice.Dir == dir || v != nil && choice.Team == v.List.Team {
+		if choice.Dir == dir || (v != nil && choice.Team == v.List.Team) {
 			all = append(all, p)
 		}
 	}

@@ -197,7 +197,7 @@ func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool
 // applyKey keeps a local key from hiding a change of the team's. MachineKey reads the team's by itself.
 func (s Entries) applyKey(m teamdir.Machine, was sharedMachine) error {
 	path := s.plane.file(keyDir, m.ID)
-	if m.Key == was.Key && !m.Deleted || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
+	if (m.Key == was.Key && !m.Deleted) || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
 		return nil
 	}
 	return durable.Remove(path)

@@ -168,7 +168,7 @@ func (s Membership) ReturnToMachines(ctx context.Context, machines []teamdir.Mac
 // keepMachine skips an unused admission, because the former team's members may have its file.
 func (s Membership) keepMachine(id string, m sharedMachine) error {
 	address, err := s.plane.Machines().Address(id)
-	if err != nil || address.Value == "" && m.Link == nil {
+	if err != nil || (address.Value == "" && m.Link == nil) {
 		return err
 	}
 	if err := s.plane.Machines().writeAddress(id, address); err != nil {

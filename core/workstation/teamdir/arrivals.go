@@ -102,7 +102,7 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 	}
 	files := map[string]teamlist.File{}
 	for digest, known := range r.Files {
-		if known.At.After(t) || !known.Until.IsZero() && !known.Until.After(t) {
+		if known.At.After(t) || (!known.Until.IsZero() && !known.Until.After(t)) {
 			continue
 		}
 		f := known.File

@@ -62,7 +62,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	isLate := func(s *teamlist.Signed) bool { return arrivals.isAfter(s.Digest, since) }
 	var hidden []string // stolen keys that an earlier list has removed
 	isStolen := func(key string) bool {
-		return roster.IsFormer(key) && !head.IsFormer(key) || slices.Contains(hidden, key)
+		return (roster.IsFormer(key) && !head.IsFormer(key)) || slices.Contains(hidden, key)
 	}
 	late := a.listsWhere(isLate)
 	for found := -1; found != len(hidden); {

@@ -70,7 +70,7 @@ func (c *change) needsAdmin() bool {
 	if slices.ContainsFunc(c.Invitations, Invitation.isLasting) {
 		return true
 	}
-	return len(c.Distrusts) > 0 || c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins })
+	return len(c.Distrusts) > 0 || (c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins }))
 }
 
 func (s *Settings) copyPart(from *Settings, name string) {

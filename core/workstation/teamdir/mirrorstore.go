@@ -127,7 +127,7 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 	}
 	for name, f := range files {
 		isStored := l.Files[name] != "" && !l.Lacking[name]
-		if isStored || filepath.Dir(name) == ListsDir && !own.Has(f.Digest()) {
+		if isStored || (filepath.Dir(name) == ListsDir && !own.Has(f.Digest())) {
 			delete(files, name)
 			os.Remove(m.Outbox.path(name)) // otherwise the next command removes it
 		}

@@ -116,7 +116,7 @@ func (r *reader) readChainLists(was *View) named {
 	}
 	isFull := hasFullKey(roster)
 	isMember := func(fingerprint string) bool {
-		return isFull(fingerprint) || was.ListDigest == "" && fingerprint == was.Anchor
+		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.Anchor)
 	}
 	return r.readAll(ListsDir, isListName, newRoom(listsRoom, roster, isMember))
 }

@@ -18,7 +18,7 @@ type Header struct {
 
 // Before reports whether h is an earlier version of the same subject than "other".
 func (h Header) Before(other Header) bool {
-	return h.List < other.List || h.List == other.List && h.Number < other.Number
+	return h.List < other.List || (h.List == other.List && h.Number < other.Number)
 }
 
 // Values of Header.Kind.

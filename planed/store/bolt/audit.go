@@ -49,7 +49,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 			if seq > a.Head.Seq {
 				return nil
 			}
-			if read == auditScan || f.Limit > 0 && len(a.Entries) == f.Limit {
+			if read == auditScan || (f.Limit > 0 && len(a.Entries) == f.Limit) {
 				next = seq
 				return nil
 			}

@@ -181,7 +181,7 @@ func Open(path string, opts Options) (*Store, error) {
 		db.Close()
 		return nil, err
 	}
-	if at, err := s.BackupAt(); err != nil || !at.IsZero() && !opts.Backup {
+	if at, err := s.BackupAt(); err != nil || (!at.IsZero() && !opts.Backup) {
 		db.Close()
 		if err == nil {
 			err = &BackupError{path, at}

@@ -110,7 +110,7 @@ func (s *search) block(b *block, i int) bool {
 			break
 		}
 		e := &b.entries[i]
-		if byName && !s.selectsName(b.name(i), e.id[:]) || byTerms && !s.selectsTerms(b.termsOf(i)) {
+		if (byName && !s.selectsName(b.name(i), e.id[:])) || (byTerms && !s.selectsTerms(b.termsOf(i))) {
 			continue
 		}
 		if !s.prepared {
@@ -136,7 +136,7 @@ func (s *search) block(b *block, i int) bool {
 
 // passed reports whether name sorts after every name that the query can match.
 func (s *search) passed(name []byte) bool {
-	return !hasPrefix(name, s.start) || s.Name != "" && string(name) != s.Name
+	return !hasPrefix(name, s.start) || (s.Name != "" && string(name) != s.Name)
 }
 
 func (s *search) selectsName(name, id []byte) bool {

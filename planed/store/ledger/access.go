@@ -86,7 +86,7 @@ func (t *tx) checkAccessKeys(c store.PersonChange) (others []string, err error) 
 	others = fingerprints(ownKeys)
 	for _, key := range c.Access {
 		r, taken, err := get[keyRecord](t.Tx, Keys, key.Fingerprint)
-		if err != nil || taken && r.Person != c.Name {
+		if err != nil || (taken && r.Person != c.Name) {
 			return nil, cmp.Or(err, store.ErrKeyTaken)
 		}
 		others = slices.DeleteFunc(others, func(fingerprint string) bool { return fingerprint == key.Fingerprint })

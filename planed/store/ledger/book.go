@@ -347,7 +347,7 @@ func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Ta
 		return tally, err
 	}
 	for _, o := range orders {
-		if o.Unnoted() || o.State == wire.OrderWaiting && batch.Closed != "" {
+		if o.Unnoted() || (o.State == wire.OrderWaiting && batch.Closed != "") {
 			b.leftover[batch.Number] = true
 		}
 		if o.Sees(by) {

@@ -100,7 +100,7 @@ func pollsForPlace(t Reader, machine string, queue []order.Entry, c order.Claim,
 // nextClaim returns how long the machine should wait before it asks again.
 func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
 	polls, err := pollsForPlace(t, req.Machine, queue, c, req.At)
-	if err != nil || polls && order.Invites(queue, c, req.At) {
+	if err != nil || (polls && order.Invites(queue, c, req.At)) {
 		return order.Soon, err
 	}
 	next := min(order.RetryIn(queue, req.At), invitedIn(t.Get(Invited, []byte(req.Machine)), req.At))
@@ -162,7 +162,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 		events = o.Withdraw(wire.OrderReplaced, "plane", now)
 	case lost && o.Terms.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
-	case lost && (c.Refuses(e) || b != nil && b.Silent(o.Number)):
+	case lost && (c.Refuses(e) || (b != nil && b.Silent(o.Number))):
 		o.TakeBack() // the order has lost its place, or must not keep it while the machine cannot start it
 	case e.Hidden || !e.Terms.NeedsBatches:
 		return false, nil
@@ -346,7 +346,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			}
 		}
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
-		if out.Changed || answered || o.WithMachine() && o.Terms.Stop == wire.StopSent {
+		if out.Changed || answered || (o.WithMachine() && o.Terms.Stop == wire.StopSent) {
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}

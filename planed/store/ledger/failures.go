@@ -36,7 +36,7 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 		if err != nil {
 			return nil, err
 		}
-		if latest == nil || latest.Number != o.Number && (latest.Succeeded() || latest.WentWrong(now)) {
+		if latest == nil || (latest.Number != o.Number && (latest.Succeeded() || latest.WentWrong(now))) {
 			continue
 		}
 		o.Retrying = !wire.OrderEnded(latest.StateAt(now))
@@ -99,7 +99,7 @@ func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine
 		}
 		var numbers []uint64
 		for _, o := range page {
-			if d.All || o.Submitter == d.Submitter && o.BatchOrID() == d.Batch {
+			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.Batch) {
 				numbers = append(numbers, o.Number)
 			}
 		}

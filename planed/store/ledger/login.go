@@ -182,7 +182,7 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	if e.person, e.exists, err = get[personRecord](t, Persons, e.name); err != nil {
 		return e, err
 	}
-	if e.person.locked() || !e.exists && !e.invited {
+	if e.person.locked() || (!e.exists && !e.invited) {
 		return e, store.ErrRefused
 	}
 	if e.person.Role != wire.RoleLimited || e.invited {

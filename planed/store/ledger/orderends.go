@@ -197,7 +197,7 @@ func revoked(t Reader, submitter string, terms order.Terms) (string, error) {
 func (s *Ledger) endRevoked(ctx context.Context, submitter, actor string, now time.Time) int {
 	selects := func(t Reader) func(order.Entry) bool {
 		return func(e order.Entry) bool {
-			if e.Claimed || submitter != "" && e.Terms.Person(e.Submitter) != submitter {
+			if e.Claimed || (submitter != "" && e.Terms.Person(e.Submitter) != submitter) {
 				return false
 			}
 			code, _ := revoked(t, e.Submitter, e.Terms)

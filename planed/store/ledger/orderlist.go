@@ -148,7 +148,7 @@ func (q *orderSearch) matches(o *order.Order) bool {
 	failed := o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles)
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
 		(!q.Failed || failed) &&
-		(q.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince))
+		(q.EndedSince.IsZero() || (wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
 }
 
 // sift attaches the terms to candidates, and keeps those that the person may see and that the filter selects.

@@ -161,7 +161,7 @@ func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 		}
 		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
 		// stop at a negative age, which only means that the clock was set back.
-		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == perGroup {
+		if age := now.Sub(o.SubmittedAt); (age >= 0 && age < order.KeptFor) || len(old) == perGroup {
 			return errEnough
 		}
 		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {

@@ -245,7 +245,7 @@ func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease
 // prove raises order.Release.Proven.
 func (t *tx) prove(mark *wire.ReleaseMark) error {
 	r, known, err := get[order.Release](t, Releases, mark.Name)
-	if !known || r.Proven != nil && r.Proven.Number >= mark.Number {
+	if !known || (r.Proven != nil && r.Proven.Number >= mark.Number) {
 		return err
 	}
 	r.Proven = mark

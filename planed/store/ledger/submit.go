@@ -209,7 +209,7 @@ func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		signs.Holder = signs.Holder || key.Person == holder.Submitter && holder.Submitter != n.by.Person
+		signs.Holder = signs.Holder || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
 		signs.Newcomer = signs.Newcomer || key.Person == n.by.Person
 	}
 	return holder.Yields(n.by, signs, n.now), nil

@@ -112,7 +112,7 @@ func (s *Store) beat(ctx context.Context) error {
 	st := &s.status
 	st.Lock()
 	policy, jumped := st.policy, st.jumped(s.opts.Now())
-	deaf := st.visit.recent() != nil || st.serving != nil && !st.serving()
+	deaf := st.visit.recent() != nil || (st.serving != nil && !st.serving())
 	blocked := slices.ContainsFunc([]outcome{st.beat, st.visit, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
 	st.Unlock()
 	if blocked { // a statement ran out of time

@@ -112,7 +112,7 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 	case m.lock:
 		return s.writer, nil
 	// An urgent call also uses the pool for checks, unless it has its own timeout, which marks it as a slow query.
-	case m.checks || store.IsUrgent(ctx) && m.limit == 0:
+	case m.checks || (store.IsUrgent(ctx) && m.limit == 0):
 		return s.checks, nil
 	case m.machine:
 		return s.pool, s.forMachines

@@ -66,7 +66,7 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 	for time.Until(until) > 0 && (l.strict || len(l.jobs) < l.group) {
 		time.Sleep(min(time.Until(until), l.pause/4))
 	}
-	for len(group) == 0 || len(group) < l.group && len(l.jobs) > 0 {
+	for len(group) == 0 || (len(group) < l.group && len(l.jobs) > 0) {
 		select {
 		case <-ctx.Done():
 			return group

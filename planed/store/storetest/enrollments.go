@@ -316,7 +316,7 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	}
 	wantListed := func(at time.Time, want int) {
 		t.Helper()
-		if got, err := s.ImageRequests(ctx, at); err != nil || len(got) != want || want > 0 && string(got[0].SealedRequest) != "sealed" {
+		if got, err := s.ImageRequests(ctx, at); err != nil || len(got) != want || (want > 0 && string(got[0].SealedRequest) != "sealed") {
 			t.Fatalf("want %d requests, got %+v, %v", want, got, err)
 		}
 	}

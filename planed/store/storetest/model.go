@@ -116,7 +116,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				m := pick(rt)
 				_, err := s.Edit(t.Context(), m.box.ID, store.Change{By: Owner, At: now, Delete: true})
 				var gone *store.GoneError
-				if m.deleted != errors.As(err, &gone) || !m.deleted && err != nil {
+				if m.deleted != errors.As(err, &gone) || (!m.deleted && err != nil) {
 					rt.Fatal(err)
 				}
 				m.deleted = true

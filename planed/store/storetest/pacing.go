@@ -62,7 +62,7 @@ func (m *pacingModel) open() bool {
 	if places == 0 {
 		places = max(p.Canary, p.MaxFailed+m.succeeded) - failures
 	}
-	canaries := m.succeeded >= p.Canary || failures == 0 && m.succeeded+running < p.Canary
+	canaries := m.succeeded >= p.Canary || (failures == 0 && m.succeeded+running < p.Canary)
 	return m.closed == "" && running < places && canaries && (p.MaxFailed == 0 || failures < p.MaxFailed)
 }
 
@@ -105,7 +105,7 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 			b.state, b.excused = wire.OrderWaiting, false
 		}
 	}
-	want := b.state == wire.OrderClaimed && !b.has || b.state == wire.OrderWaiting && m.open() && !m.now.Before(b.retryAt)
+	want := (b.state == wire.OrderClaimed && !b.has) || (b.state == wire.OrderWaiting && m.open() && !m.now.Before(b.retryAt))
 	offer, err := m.s.ClaimOrder(m.ctx, b.request(m.now), c)
 	if err != nil || (offer.Order != nil) != want {
 		t.Fatalf("the machine gets an order: %v, want %v: %v", offer.Order != nil, want, err)
@@ -141,7 +141,7 @@ func (m *pacingModel) exit(t *rapid.T, b *pacedBox, code int) {
 		m.succeeded++
 	default:
 		m.failed++
-		if m.succeeded < m.pacing.Canary || m.pacing.MaxFailed > 0 && m.failed >= m.pacing.MaxFailed {
+		if m.succeeded < m.pacing.Canary || (m.pacing.MaxFailed > 0 && m.failed >= m.pacing.MaxFailed) {
 			m.close(wire.BatchFailed)
 		}
 	}
@@ -235,7 +235,7 @@ func (m *pacingModel) compare(t *rapid.T) {
 	}
 	got, err := m.s.Batch(m.ctx, "dana", m.id, Owner, m.now)
 	closed := got.State == wire.BatchFailed || got.State == wire.BatchCancelled
-	if err != nil || got.Counts.All != len(m.boxes) || (closed || m.closed != "") && got.State != m.closed || (got.EndedAt == nil) != m.unfinished() {
+	if err != nil || got.Counts.All != len(m.boxes) || ((closed || m.closed != "") && got.State != m.closed) || (got.EndedAt == nil) != m.unfinished() {
 		t.Fatalf("the batch is %+v, and the model has closed it as %q: %v", got, m.closed, err)
 	}
 }

@@ -112,7 +112,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		for _, key := range []string{"", "SHA256:new"} {
 			by.Proof.Key = key
 			err := add(by, "SHA256:third", Base.Add(after))
-			if after < rightschange.Youth && !errors.As(err, &young) || after >= rightschange.Youth && err != nil {
+			if (after < rightschange.Youth && !errors.As(err, &young)) || (after >= rightschange.Youth && err != nil) {
 				t.Errorf("key added %s ago, request signed by %q: %v", after, key, err)
 			}
 		}

@@ -94,7 +94,7 @@ func (c *Conn) HungUp(err error) *HungUp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	text := err.Error()
-	if c.identified || !strings.HasSuffix(text, "EOF") && !strings.Contains(text, "connection reset") {
+	if c.identified || (!strings.HasSuffix(text, "EOF") && !strings.Contains(text, "connection reset")) {
 		return nil
 	}
 	lines := strings.FieldsFunc(strings.ToValidUTF8(string(c.head), "?"), func(r rune) bool { return r == '\n' || r == '\r' })

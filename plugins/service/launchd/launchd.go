@@ -88,7 +88,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		return sdk.Detection{Reason: "the system is " + f.OS}, nil
 	}
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"launchctl", "version"}})
-	if errors.Is(err, fs.ErrNotExist) || err == nil && r.Exit != 0 {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit != 0) {
 		return sdk.Detection{Reason: "launchctl is missing or does not work"}, nil
 	}
 	if err != nil {

@@ -78,7 +78,7 @@ func withoutOurs(lines []string, s sdk.Spec) []string {
 // missing, broken or forbidden for this account.
 func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}, Limit: sdk.MaxStdin})
-	if errors.Is(err, fs.ErrNotExist) || err == nil && r.Exit == 127 {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit == 127) {
 		return nil, fmt.Errorf("%w: crontab is missing", sdk.ErrUnsupported)
 	}
 	if err != nil {
@@ -99,7 +99,7 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 // returns false for the similar message about a missing spool directory, which means that crontab is broken.
 func saysNone(complaint string) bool {
 	c := strings.ToLower(complaint)
-	return strings.Contains(c, "no crontab for") || strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs")
+	return strings.Contains(c, "no crontab for") || (strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs"))
 }
 
 // words() returns a one-line description of a failed crontab command.

@@ -69,7 +69,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	}
 	d := sdk.Detection{SparesSessions: true, LatchAware: true, Logs: true, Linger: true}
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"systemctl", "--version"}})
-	if errors.Is(err, fs.ErrNotExist) || err == nil && r.Exit == 127 {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit == 127) {
 		return sdk.Detection{Reason: "systemctl is missing"}, nil
 	}
 	if err != nil {

@@ -29,7 +29,7 @@ func (o *Pacing) Flags() command.Flags {
 
 // Check returns an error for a value that is out of range.
 func (o *Pacing) Check() error {
-	if o.canary.N < 0 || o.maxFailed < 0 || o.parallelTyped && o.parallel.N < 1 {
+	if o.canary.N < 0 || o.maxFailed < 0 || (o.parallelTyped && o.parallel.N < 1) {
 		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
 	}
 	return nil

@@ -28,7 +28,7 @@ type HostArgument struct {
 // flag other than -i is given.
 func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) (HostArgument, error) {
 	typed, route := HostArgument{Destination: word, Flags: flags}, flags
-	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
+	if route.Identities = nil; len(route.Args()) > 0 || (wire.CheckName(word) != nil && !wire.IsMachineID(word)) {
 		return typed, nil
 	}
 	p, err := c.Factory.optionalPlane()

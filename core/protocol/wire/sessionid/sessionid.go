@@ -25,7 +25,7 @@ func Is(s string) bool {
 		return false
 	}
 	for _, c := range s[len(prefix):] {
-		if !(c >= 'a' && c <= 'z' || c >= '2' && c <= '7') {
+		if !((c >= 'a' && c <= 'z') || (c >= '2' && c <= '7')) {
 			return false
 		}
 	}

@@ -77,7 +77,7 @@ const justPassed = 5 * time.Minute
 // --expires names a time too, the two describe a window that is open.
 func (o *Window) checkPassed(start, now time.Time) error {
 	_, relative, err := parseTime(o.Expires, now)
-	if now.Sub(start) <= justPassed || err == nil && !relative {
+	if now.Sub(start) <= justPassed || (err == nil && !relative) {
 		return nil
 	}
 	return fault.Usagef("--not-before: %s is in the past; it is now %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).

@@ -26,7 +26,7 @@ func (r *Release) ToKeep() []*Revision {
 		if r.CheckNotHeld(v) != nil {
 			return v.Unreadable != nil && !slices.Contains(r.InForce(), v)
 		}
-		return v.State != Undecided || !v.CanBeKept() && !slices.Contains(r.InForce(), v)
+		return v.State != Undecided || (!v.CanBeKept() && !slices.Contains(r.InForce(), v))
 	})
 }
 

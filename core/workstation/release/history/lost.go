@@ -137,7 +137,7 @@ func (r *Release) OpenGaps() []Gap {
 // the member cannot know those that only a colleague or a sleeping machine has seen.
 func (v *Revision) confirmsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
-	return slices.Contains(v.Lost, number) || v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd)
+	return slices.Contains(v.Lost, number) || (v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd))
 }
 
 // IsComplete reports whether the release has no open gap.
@@ -156,7 +156,7 @@ func (r *Release) CheckComplete() error {
 
 // CheckAfterGaps returns an error if a lost version may have taken the place of this version, which can be nil.
 func (r *Release) CheckAfterGaps(v *Revision) error {
-	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.Floor() || v != nil && v.Number > r.Gaps[0].Number {
+	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.Floor() || (v != nil && v.Number > r.Gaps[0].Number) {
 		return nil
 	}
 	missing := r.GapError(r.Gaps[0])

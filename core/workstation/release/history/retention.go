@@ -87,7 +87,7 @@ func (r *Release) Needed(good int) []*Revision {
 	names, rings := map[string]bool{}, map[string]bool{}
 	for _, v := range versions {
 		// A computer that knows more machines may be able to prove it.
-		mayBeGood := v.State == Undecided || v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.ProofsNeeded()
+		mayBeGood := v.State == Undecided || (v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.ProofsNeeded())
 		mayBeTried := v.Content == nil && !rings[string(v.Scope)]
 		isNewGoodName := IsGood(v) && !names[v.Version]
 		fitsQuota := len(names) < good && (mayBeGood || isNewGoodName)
@@ -143,7 +143,7 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 		}
 	}
 	for _, v := range r.Revisions {
-		if v.Entries > oldest || v.NewEntries && v.Entries > oldestOfRing {
+		if v.Entries > oldest || (v.NewEntries && v.Entries > oldestOfRing) {
 			sets[v.Entries] = true
 		}
 	}
@@ -157,7 +157,7 @@ func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision)
 	numbers := map[int64]bool{r.Floor(): true}
 	for i, v := range r.Revisions {
 		takesBack := slices.Contains(withFiles, r.Revision(v.TakesBack))
-		namesSet := sets[v.Number] || !v.Rings && sets[v.Entries]
+		namesSet := sets[v.Number] || (!v.Rings && sets[v.Entries])
 		isReferenced := namesSet || takesBack || numbers[v.Number]
 		recordsLoss := len(v.Lost) > 0
 		if i < KeptRevisions || slices.Contains(withFiles, v) || isReferenced || recordsLoss {
@@ -217,7 +217,7 @@ func usedBy(versions []*Revision) func(Object) bool {
 func (r *Release) CheckFiles(v *Revision) error {
 	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.MACs)
 	begun := r.Revision(v.Entries)
-	if lacksFiles || begun != nil && len(r.ObjectsOf(KindEntries, v.Entries)) < begun.EntryParts {
+	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.Entries)) < begun.EntryParts) {
 		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for %s", v.Mark()).WithSteps(remedy.Fix("publish them again with fleet run --release"))
 	}
 	return nil

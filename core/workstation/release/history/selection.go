@@ -78,7 +78,7 @@ func (s Selection) Covers(other Selection) bool {
 	if !labels && !strings.Contains(s.Selector+other.Selector, "(") {
 		labels = isSubset(strings.Split(s.Selector, ","), strings.Split(other.Selector, ","))
 	}
-	names := len(s.Names) == 0 || len(other.Names) > 0 && isSubset(other.Names, s.Names)
+	names := len(s.Names) == 0 || (len(other.Names) > 0 && isSubset(other.Names, s.Names))
 	return labels && names && isSubset(s.Except, other.Except)
 }
 

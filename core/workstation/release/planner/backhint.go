@@ -112,7 +112,7 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 		if m.Target == nil || m.Target.TakesBack != 0 {
 			continue
 		}
-		if m.Target.Mark().Number > last.Mark().Number || m.failsAtTarget() && !lastFails {
+		if m.Target.Mark().Number > last.Mark().Number || (m.failsAtTarget() && !lastFails) {
 			return fault.Usagef("cannot tell whether to roll back %s or %s; select the machines explicitly", m.Target.Version, last.Version).
 				WithSteps(rollbackStep(r, m.Target), rollbackStep(r, last))
 		}

@@ -240,7 +240,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 				sum.Held = cmp.Or(sum.Held, err.Error())
 			}
 		}
-		if counts[v] != nil || v == r.Latest() && v.State == history.Unproven {
+		if counts[v] != nil || (v == r.Latest() && v.State == history.Unproven) {
 			problem = cmp.Or(problem, r.CheckUsable(v))
 		}
 	}

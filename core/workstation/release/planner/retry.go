@@ -42,7 +42,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 	}
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
 	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
-	if v == nil || v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v) {
+	if v == nil || (v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v)) {
 		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
 	if err := cmp.Or(r.CheckNotHeld(v), r.CheckAfterGaps(v)); err != nil {
@@ -50,7 +50,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 	}
 	machines := history.Filter(r.Lacking(v, r.Machines), func(m *history.Machine) bool {
 		repeat, inBatch := repeats[m.ID]
-		return (repeat || !inBatch && opts.New) && v.Selects(m)
+		return (repeat || (!inBatch && opts.New)) && v.Selects(m)
 	})
 	d := newRound(v, machines, live, now)
 	if len(machines) == 0 {

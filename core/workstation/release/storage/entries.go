@@ -136,7 +136,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if !orderspec.IsEntryName(name) || orderspec.IsStray(name) && s.release.MachineNamed(name) == nil {
+		if !orderspec.IsEntryName(name) || (orderspec.IsStray(name) && s.release.MachineNamed(name) == nil) {
 			continue
 		}
 		if orderspec.IsLabelEntry(name) { // only with rings does a moved machine get its new entry

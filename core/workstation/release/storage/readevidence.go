@@ -109,12 +109,12 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 		return err
 	}
 	found.Batch = live
-	if state := r.Judge(v, *found).State; state != history.Unproven && state != history.Undecided || live.Counts.Succeeded+live.Counts.Failed == 0 {
+	if state := r.Judge(v, *found).State; (state != history.Unproven && state != history.Undecided) || live.Counts.Succeeded+live.Counts.Failed == 0 {
 		return nil
 	}
 	proving := v.ProvingOrders(live.Round)
 	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		found.Failure = found.Failure || o.Failed() && !releasestate.HasExpired(&o)
+		found.Failure = found.Failure || (o.Failed() && !releasestate.HasExpired(&o))
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}

@@ -106,7 +106,7 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 
 // isOpen reports whether an order has no result to report yet. A success has none until its machine has returned.
 func isOpen(o wire.OrderRecord) bool {
-	return !wire.OrderEnded(o.State) || o.Succeeded() && o.Awaits != ""
+	return !wire.OrderEnded(o.State) || (o.Succeeded() && o.Awaits != "")
 }
 
 // Stalled reports whether an open order needs more than patience: its machine is absent, blocked or

@@ -175,7 +175,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	retriable := len(left.NotBegun) > 0
 	for _, m := range s.members {
 		submitted = submitted || m.Order.ID != ""
-		retriable = retriable || m.Order.ID != "" && m.Order.Failed()
+		retriable = retriable || (m.Order.ID != "" && m.Order.Failed())
 		if slices.Contains([]string{wire.OrderUndone, wire.OrderUndoFailed, wire.OrderUnverified}, m.Order.Code) {
 			retryText = "if the problem was on the machines, rerun the same scripts"
 		}
