@@ -23,7 +23,10 @@ const (
 
 // copies compares `fleet cp` with scp and tar, for near and distant hosts. All of them use a
 // connection that is already open.
-func copies(ctx context.Context, b *bench) (err error) {
+func copies(ctx context.Context, b *bench) error { return withCopier(ctx, b, timeCopies) }
+
+// withCopier installs a host behind a proxy, opens the connections of fleet and ssh to it, and calls measure.
+func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) error) (err error) {
 	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
 	if err != nil {
 		return err
@@ -56,11 +59,13 @@ func copies(ctx context.Context, b *bench) (err error) {
 		return fmt.Errorf("ssh -M: %w", err)
 	}
 	defer b.cmd("ssh", "-F", file, "-O", "exit", "box").Run()
+	return measure(copier{b, file}, far)
+}
 
-	if err := b.make(); err != nil {
+func timeCopies(c copier, far *wan.Proxy) error {
+	if err := c.make(); err != nil {
 		return err
 	}
-	c := copier{b, file}
 	for _, d := range []struct {
 		rtt time.Duration
 		do  []func(rtt time.Duration) error

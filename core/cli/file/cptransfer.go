@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/filecopy"
+	"fleet.example/fleet/core/protocol/filecopy/zstdcodec"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/system/backoff"
@@ -151,7 +152,7 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 	}
 	defer source.Close()
 	t.display.total(source.Size())
-	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Trouble: t.addProblem, Progress: t.setProgress}
+	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Codec: zstdcodec.New, Trouble: t.addProblem, Progress: t.setProgress}
 	upload.Accepted = func(a agentclient.TreeAnswer) { t.begin(a.As) }
 	return upload.Run(ctx, t.dst.agent.Client)
 }
@@ -172,6 +173,7 @@ func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOu
 	}
 	defer destination.Close()
 	download := agentclient.Copy{Request: t.sendRequest(again), Destination: destination, InPlace: t.inPlace, Trouble: t.addProblem, Progress: t.setProgress}
+	download.Codec = zstdcodec.New
 	download.Accepted = func(agentclient.TreeAnswer) { t.begin(destination.As()) }
 	return download.Run(ctx, t.src.agent.Client)
 }
@@ -182,7 +184,7 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	from, to, err := t.connectBoth(ctx, again)
+	from, to, codec, err := t.connectBoth(ctx, again)
 	if err != nil {
 		return agentclient.CopyOutcome{}, err
 	}
@@ -195,37 +197,44 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	addLanes := func() {
 		wg.Go(func() { agentclient.WidenCopy(ctx, ends, &meter, joinLane) })
 	}
-	result, err := filecopy.Relay(ctx, from, to, filecopy.RelayOptions{Trouble: t.addProblem, Progress: meter.Before(t.setProgress), WantsLanes: addLanes})
+	result, err := filecopy.Relay(ctx, from, to, filecopy.RelayOptions{Trouble: t.addProblem, Progress: meter.Before(t.setProgress), WantsLanes: addLanes, Codec: codec})
 	return agentclient.CopyOutcome{Result: result, Begun: true}, err
 }
 
-// connectBoth opens a stream to the sending and to the receiving agent, with a checksum that both support.
-func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Conn, err error) {
-	sum := wire.TreeSumXXH64
+// connectBoth opens a stream to the sending and to the receiving agent, with the options that both support. The codec is nil
+// unless both compress.
+func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Conn, codec filecopy.NewCodec, err error) {
+	wanted := agentclient.TreeAnswer{Sum: wire.TreeSumXXH64, Resumes: t.resumes, Skips: true, Compresses: true}
 	for {
-		send := t.sendRequest(again)
-		send.Sum = sum
-		from, sender, err := t.src.agent.Tree(ctx, send)
+		from, sender, err := t.src.agent.Tree(ctx, withOptions(t.sendRequest(again), wanted))
 		if err != nil {
-			return nil, nil, err
+			return nil, nil, nil, err
 		}
-		receive := t.receiveRequest(again)
-		receive.Sum = sender.Sum
-		receive.Resume = sender.Resumes
-		to, receiver, err := t.dst.agent.Tree(ctx, receive)
+		to, receiver, err := t.dst.agent.Tree(ctx, withOptions(t.receiveRequest(again), sender))
 		if err != nil {
 			from.Close()
-			return nil, nil, err
+			return nil, nil, nil, err
 		}
 		t.begin(receiver.As)
-		if receiver.Sum == sender.Sum && receiver.Resumes == sender.Resumes {
-			return from, to, nil
+		if withOptions(wire.TreeRequest{}, receiver) == withOptions(wire.TreeRequest{}, sender) {
+			if sender.Compresses {
+				codec = zstdcodec.New
+			}
+			return from, to, codec, nil
 		}
 		from.Close()
 		to.Close()
-		sum = receiver.Sum // the receiver is older; try again with what it supports
-		t.resumes = false
+		wanted = receiver // the receiver is older; try again with what it supports
 	}
+}
+
+// withOptions returns a request for the options that an agent accepted.
+func withOptions(request wire.TreeRequest, accepted agentclient.TreeAnswer) wire.TreeRequest {
+	request.Sum = accepted.Sum
+	request.Resume = accepted.Resumes
+	request.Skip = accepted.Skips
+	request.Compress = accepted.Compresses
+	return request
 }
 
 // splice joins two streams until they or the context end, and closes them.

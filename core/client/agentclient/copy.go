@@ -15,12 +15,14 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets Request.Sum.
+	// Request is the request to the agent. Run sets its Sum, Skip and Compress.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
 	// InPlace makes this computer write into the existing files of Destination.
 	InPlace bool
+	// Codec, unless it is nil, compresses the copy if the agent supports that.
+	Codec filecopy.NewCodec
 	// Accepted, unless it is nil, gets the agent's answer before anything is written.
 	Accepted func(TreeAnswer)
 	// Trouble is called for each file or directory that is not copied. Progress is called with the number of
@@ -44,6 +46,8 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	defer cancel()
 	req := c.Request
 	req.Sum = wire.TreeSumXXH64
+	req.Skip = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
+	req.Compress = c.Codec != nil
 	conn, a, err := client.Tree(ctx, req)
 	if err != nil {
 		return o, err
@@ -53,6 +57,9 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		c.Accepted(a)
 	}
 	sum := filecopy.Sum(a.Sum == wire.TreeSumXXH64)
+	if !a.Compresses {
+		c.Codec = nil
+	}
 	var meter CopyMeter
 	c.Progress = meter.Before(c.Progress)
 	addLanes := func(add func(net.Conn) error) func() {
@@ -65,13 +72,14 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Again: req.Again, Resume: a.Resumes, Trouble: c.Trouble, Progress: c.Progress,
+			Skip: a.Skips && a.Exists, Codec: c.Codec,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again, Resume: a.Resumes,
-		AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
+		Skip: a.Skips, Codec: c.Codec, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
 		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err

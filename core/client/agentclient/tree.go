@@ -16,6 +16,9 @@ type TreeAnswer struct {
 	As      string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
 	Sum     string // the agent's checksum algorithm, as in wire.TreeRequest
 	Resumes bool   // the request has asked to resume, and the agent supports that
+	// Skips and Compresses mean that the agent accepted the request's Skip and Compress.
+	Skips, Compresses bool
+	Exists            bool // a receiving agent's destination exists
 }
 
 // Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
@@ -36,6 +39,9 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	}
 	a.As, a.Sum = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
+	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
+	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
+	a.Exists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	return conn, a, nil
 }
 

@@ -22,6 +22,15 @@ type Destination struct {
 	as      string // wire.TreeInside or wire.TreeNamed
 }
 
+// Exists reports whether the copy may find files that it can skip.
+func (d *Destination) Exists() bool {
+	if d.name == "" {
+		return true
+	}
+	_, err := statAt(d.dir, d.name)
+	return err == nil
+}
+
 // Close closes the directory.
 func (d *Destination) Close() error { return d.dir.Close() }
 

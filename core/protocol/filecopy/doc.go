@@ -6,7 +6,7 @@
 // The sender reads the directory tree and sends without waiting for answers. A small file is a single
 // frame. The sender announces a large file early, so that the receiver's answer has usually arrived before
 // the content must be sent. Blocks of large files can also be sent over additional connections. In the
-// code, each connection is called a lane. frame.go describes the frames.
+// code, each connection is called a lane. frame.go describes the frames, and compress.go their compression.
 //
 // The package guarantees the following:
 //
@@ -28,8 +28,8 @@
 //     temporary file is kept unless the disk is full. The next attempt hashes that file's blocks, and the
 //     sender skips the blocks that already match. It therefore does not matter how the last attempt ended.
 //     The next attempt also skips finished files that have the same size and the same modification time in
-//     nanoseconds, unless they are older than the receiving process. A later command skips them by their hashes
-//     (see resume.go).
+//     nanoseconds, unless they are older than the receiving process. Any other existing file is skipped only by its
+//     hash (see resume.go).
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
 //   - The sender skips and reports a file that changes while it is being read. Of a file that only grows, it sends

@@ -28,7 +28,9 @@ const (
 type lane struct {
 	conn net.Conn
 	*Reader
-	in *bufio.Reader // buffers the data that Reader reads
+	in     *bufio.Reader // buffers the data that Reader reads
+	out    io.Writer     // conn, or a segmentWriter
+	codecs []*lazyCodec
 
 	mu     sync.Mutex
 	moved  *sync.Cond // broadcast when any field below changes
@@ -45,9 +47,17 @@ type lane struct {
 }
 
 // newLane starts the goroutines of a lane. The connection is closed when the context ends.
-func newLane(ctx context.Context, conn net.Conn) *lane {
-	in := bufio.NewReaderSize(patient{conn}, 64<<10)
-	l := &lane{conn: conn, Reader: NewReader(in), in: in, quit: make(chan struct{})}
+func newLane(ctx context.Context, conn net.Conn, c *compression) *lane {
+	l := &lane{conn: conn, out: conn, quit: make(chan struct{})}
+	var source io.Reader = patient{conn}
+	if c != nil {
+		reader := &segmentReader{conn: bufio.NewReader(source), codec: lazyCodec{start: c.newCodec}}
+		writer := &segmentWriter{conn: conn, gauge: &c.gauge, codec: lazyCodec{start: c.newCodec}}
+		source, l.out = reader, writer
+		l.codecs = []*lazyCodec{&reader.codec, &writer.codec}
+	}
+	l.in = bufio.NewReaderSize(source, 64<<10)
+	l.Reader = NewReader(l.in)
 	l.moved = sync.NewCond(&l.mu)
 	l.stop = context.AfterFunc(ctx, func() { l.fail(context.Cause(ctx)) })
 	l.wg.Go(l.send)
@@ -95,9 +105,11 @@ func (l *lane) append(frame func([]byte) []byte, enough int) error {
 	if l.ended {
 		return io.ErrClosedPipe
 	}
+	isDue := len(l.buf) > 0 && !l.corked // the other side may be waiting for a frame that put has added
 	l.buf = frame(l.buf)
 	l.wrote = true
-	if l.corked = len(l.buf) < enough; !l.corked {
+	l.corked = !isDue && len(l.buf) < enough
+	if !l.corked {
 		l.moved.Broadcast()
 	}
 	return nil
@@ -125,7 +137,7 @@ func (l *lane) send() {
 		l.moved.Broadcast()
 		l.mu.Unlock()
 		l.conn.SetWriteDeadline(time.Now().Add(2 * stallTimeout))
-		_, err := l.conn.Write(out)
+		_, err := l.out.Write(out)
 		l.mu.Lock()
 		l.spare = out
 		if err != nil && l.err == nil {
@@ -153,6 +165,7 @@ func (l *lane) pulse() {
 		}
 		l.wrote = false
 		l.mu.Unlock()
+		l.flush()
 	}
 }
 
@@ -177,4 +190,7 @@ func (l *lane) close() {
 	l.wg.Wait()
 	l.stop()
 	l.conn.Close()
+	for _, codec := range l.codecs {
+		codec.close()
+	}
 }

@@ -33,6 +33,10 @@ type ReceiveOptions struct {
 	Again bool
 	// Resume is true if an earlier command has left this copy unfinished. Files are then skipped only by their hashes.
 	Resume bool
+	// Skip lets the sender ask for the hashes of existing files, and leave out those that match. Resume implies it.
+	Skip bool
+	// Codec enables compression. It must be set on both sides or on neither.
+	Codec NewCodec
 	// InPlace writes into existing files instead of replacing them.
 	InPlace bool
 	// AwaitsSender makes Run wait until the sender has the result, which is otherwise lost if this process ends at once.
@@ -56,6 +60,8 @@ type Receiver struct {
 	end  context.CancelCauseFunc
 	main *lane
 	wg   sync.WaitGroup // waits for the writers and for the goroutines of the additional lanes
+
+	compression *compression
 
 	// Only the goroutine that calls Run uses these fields.
 	batch   []smallJob      // small files that have not been given to a writer yet
@@ -89,7 +95,10 @@ type Receiver struct {
 func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o ReceiveOptions) *Receiver {
 	ctx, end := context.WithCancelCause(ctx)
 	o.Again = o.Again || o.Resume
-	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, main: newLane(ctx, conn), dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
+	o.Skip = o.Skip || o.Resume
+	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
+	r.compression = newCompression(o.Codec)
+	r.main = newLane(ctx, conn, r.compression)
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
 	r.names = newCaseGuard()
@@ -104,7 +113,7 @@ func (r *Receiver) AddLane(conn net.Conn) error {
 	if r.over || r.fatal != nil || r.ctx.Err() != nil || len(r.lanes) >= MaxLanes {
 		return errors.New("the copy accepts no further connections")
 	}
-	l := newLane(r.ctx, conn)
+	l := newLane(r.ctx, conn, r.compression)
 	r.lanes = append(r.lanes, l)
 	r.wg.Go(func() {
 		for {

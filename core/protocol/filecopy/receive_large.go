@@ -78,8 +78,8 @@ func (r *Receiver) large(p []byte) error {
 	if err == nil {
 		err = r.names.admit(d, name)
 	}
-	if err == nil && r.o.Again && !r.o.Resume && old != nil && old.Size == f.size && mtimeOf(old) == f.mtime && writtenSinceStart(old) {
-		r.countKept(f.size)
+	if err == nil && hasSizeAndTime(old, f.size, f.mtime) && r.isFromEarlierAttempt(old) {
+		r.countSkipped(f.size)
 		if err := r.verdict(f.id, There, 0); err != nil {
 			return err
 		}

@@ -16,6 +16,8 @@ type RelayOptions struct {
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections.
 	WantsLanes func()
+	// Codec must be set if both machines have agreed on compression.
+	Codec NewCodec
 }
 
 // Relay forwards a copy between a sender and a receiver on two machines, until the receiver
@@ -25,7 +27,7 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	y := &relaying{o: o}
-	down, up := newLane(ctx, from), newLane(ctx, to)
+	down, up := newLane(ctx, from, newCompression(o.Codec)), newLane(ctx, to, newCompression(o.Codec))
 	var wg sync.WaitGroup
 	wg.Go(func() { end(pass(down, up, y.fromSender)) })
 	err := pass(up, down, y.fromReceiver)

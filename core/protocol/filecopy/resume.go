@@ -6,10 +6,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"os"
+
+	"golang.org/x/sys/unix"
 )
 
-// A command that resumes the copy of an earlier command trusts no file at the destination: the source may have changed since,
-// and a power cut may have damaged the copy. While it walks the tree, the sender asks for the hash of each file. The receiver
+// A copy skips an existing file only after comparing hashes. Size and time are not enough: the source may have changed, and a
+// power cut may have damaged an earlier copy. While it walks the tree, the sender asks for the hash of each file. The receiver
 // answers in the same order. When a file's turn comes, the sender skips it if its own hash is the same.
 //
 // The receiver hashes a file only if its size and time are those in the query. A sender thus learns nothing about other files.
@@ -39,9 +41,9 @@ type outQuery struct {
 	hash chan []byte
 }
 
-// query asks for the hash of a file. It returns nil unless the copy is resumed. Only the walk calls it.
+// query asks for the hash of a file. It returns nil unless the copy skips existing files. Only the walk calls it.
 func (s *Sender) query(f queryFrame) *outQuery {
-	if !s.o.Resume {
+	if !s.o.Skip {
 		return nil
 	}
 	q := &outQuery{f, make(chan []byte, 1)}
@@ -49,7 +51,7 @@ func (s *Sender) query(f queryFrame) *outQuery {
 	case s.queries <- q:
 	case <-s.ctx.Done():
 	}
-	if err := s.main.put(func(b []byte) []byte { return appendRaw(b, Query, f.payload(nil)) }); err != nil {
+	if err := s.main.gather(func(b []byte) []byte { return appendRaw(b, Query, f.payload(nil)) }); err != nil {
 		s.end(err)
 	}
 	return q
@@ -69,6 +71,9 @@ func (s *Sender) takeHash(p []byte) error {
 func (s *Sender) awaitHash(q *outQuery) []byte {
 	if q == nil {
 		return nil
+	}
+	if len(q.hash) == 0 {
+		s.main.flush()
 	}
 	select {
 	case hash := <-q.hash:
@@ -119,7 +124,7 @@ func (r *Receiver) locate(f *fields) (q inQuery, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	q.parent = r.dirs[q.dir]
-	if !r.o.Resume || q.parent == nil || q.parent.up {
+	if !r.o.Skip || q.parent == nil || q.parent.up {
 		return q, malformed("unexpected query in directory %d", q.dir)
 	}
 	return q, nil
@@ -150,8 +155,11 @@ func (r *Receiver) query(p []byte) error {
 }
 
 func (r *Receiver) answer(q inQuery) error {
-	hash := q.hashExisting(r.ctx)
-	err := r.main.put(func(b []byte) []byte { return appendRaw(b, Hash, hash) })
+	hash := r.hashExisting(q)
+	err := r.main.gather(func(b []byte) []byte { return appendRaw(b, Hash, hash) })
+	if len(r.queries) == 0 {
+		r.main.flush()
+	}
 	r.mu.Lock()
 	r.pending--
 	ready := r.leaves(q.parent)
@@ -162,12 +170,23 @@ func (r *Receiver) answer(q inQuery) error {
 	return err
 }
 
-func (q inQuery) hashExisting(ctx context.Context) []byte {
-	if q.parent.fd == nil {
+// hasSizeAndTime reports false if st is nil.
+func hasSizeAndTime(st *unix.Stat_t, size, mtime int64) bool {
+	return st != nil && st.Size == size && mtimeOf(st) == mtime
+}
+
+// isFromEarlierAttempt reports whether this command wrote a file before it lost its connection. Such a file needs no hash.
+func (r *Receiver) isFromEarlierAttempt(st *unix.Stat_t) bool {
+	return r.o.Again && !r.o.Resume && writtenSinceStart(st)
+}
+
+// hashExisting returns nil unless the file exists with the size and time in the query.
+func (r *Receiver) hashExisting(q inQuery) []byte {
+	if q.parent.fd == nil || q.parent.fresh {
 		return nil
 	}
 	old, _ := replaceable(q.parent.fd, q.name) // writing the file reports the error
-	if old == nil || old.Size != q.size || mtimeOf(old) != q.mtime {
+	if !hasSizeAndTime(old, q.size, q.mtime) || r.isFromEarlierAttempt(old) {
 		return nil
 	}
 	file, _, err := openRegularAt(q.parent.fd, q.name)
@@ -175,7 +194,10 @@ func (q inQuery) hashExisting(ctx context.Context) []byte {
 		return nil
 	}
 	defer file.Close()
-	return hashFile(ctx, file, q.size)
+	if q.size > MaxSmall { // do not delay the earlier answers
+		r.main.flush()
+	}
+	return hashFile(r.ctx, file, q.size)
 }
 
 // same handles a Same frame.
@@ -191,16 +213,18 @@ func (r *Receiver) same(p []byte) error {
 			return r.fail(pathOf(q.parent, q.name), err)
 		}
 	}
-	r.countKept(q.size)
+	r.countSkipped(q.size)
 	return r.ack()
 }
 
-// countKept adds a file that an earlier attempt has finished to the result.
-func (r *Receiver) countKept(size int64) {
+// countSkipped adds a file that was already there to the result.
+func (r *Receiver) countSkipped(size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.result.Files++
 	r.result.Bytes += size
-	r.result.Kept += size
+	if r.o.Again {
+		r.result.Kept += size
+	}
 	r.bytes += size
 }

@@ -43,6 +43,10 @@ type SendOptions struct {
 	Again bool
 	// Resume must be the same as the receiver's.
 	Resume bool
+	// Skip leaves out the files that the receiver already has. It requires ReceiveOptions.Skip. Resume implies it.
+	Skip bool
+	// Codec enables compression. It must be set on both sides or on neither.
+	Codec NewCodec
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
 	// numbers of files and bytes that the receiver has written so far. Several goroutines call
 	// these functions.
@@ -62,6 +66,8 @@ type Sender struct {
 	main *lane
 	wg   sync.WaitGroup // waits for the goroutines that read from the lanes
 
+	compression *compression
+
 	queue    chan item      // passes items from walk() to Run
 	large    chan struct{}  // a semaphore that limits the number of announced large files
 	queries  chan *outQuery // the unanswered queries, in order
@@ -79,11 +85,16 @@ type Sender struct {
 // when the context ends.
 func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *Sender {
 	ctx, end := context.WithCancelCause(ctx)
-	s := &Sender{o: o, src: src, ctx: ctx, end: end, main: newLane(ctx, conn), queue: make(chan item, aheadMost),
+	s := &Sender{o: o, src: src, ctx: ctx, end: end, queue: make(chan item, aheadMost),
 		large: make(chan struct{}, aheadLarge), open: map[uint32]*outFile{}}
+	s.compression = newCompression(o.Codec)
+	s.main = newLane(ctx, conn, s.compression)
 	s.lanes = []*lane{s.main}
 	if o.Resume {
 		s.o.Again = false // queries take the place of announcing small files
+		s.o.Skip = true
+	}
+	if s.o.Skip {
 		s.queries = make(chan *outQuery, maxQueries)
 	}
 	return s
@@ -96,7 +107,7 @@ func (s *Sender) AddLane(conn net.Conn) error {
 	if s.ctx.Err() != nil || s.result != nil || len(s.lanes) > MaxLanes {
 		return errors.New("the copy accepts no further connections")
 	}
-	l := newLane(s.ctx, conn)
+	l := newLane(s.ctx, conn, s.compression)
 	s.lanes = append(s.lanes, l)
 	s.wg.Go(func() {
 		for {
@@ -344,7 +355,7 @@ func (s *Sender) directory(d *outDir, parent uint32, name string, st *unix.Stat_
 	d.id = s.lastDir
 	d.sizeless = st.Size == 0
 	frame := dirFrame{id: d.id, parent: parent, mode: permOf(st) & 0o777, mtime: mtimeOf(st), name: name}
-	if err := s.main.put(frame.append); err != nil {
+	if err := s.main.gather(frame.append); err != nil {
 		return err
 	}
 	for {
@@ -410,7 +421,7 @@ func (s *Sender) entry(d *outDir, name string, depth int) error {
 type leaving struct{ *outDir }
 
 func (l *leaving) send(s *Sender) error {
-	return s.main.put(func(b []byte) []byte { return appendID(b, DirUp, l.id) })
+	return s.main.gather(func(b []byte) []byte { return appendID(b, DirUp, l.id) })
 }
 
 // regular queues a regular file. A large file is announced before it is queued. After a lost connection, every

@@ -26,7 +26,7 @@ type outFile struct {
 	generated *bytes.Reader // the content of a generated file; nil for other files
 	sent      blockDigest   // of the blocks that were read
 
-	query   *outQuery     // nil unless the copy is resumed
+	query   *outQuery     // nil unless the copy skips existing files
 	verdict chan byte     // the receiver's answer
 	haveAll chan struct{} // signals that all requested hashes have arrived
 

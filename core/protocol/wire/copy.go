@@ -35,6 +35,13 @@ const (
 // HeaderTreeResume is "1" in the answer of an agent that supports TreeRequest.Resume.
 const HeaderTreeResume = "Fleet-Tree-Resume"
 
+// An agent sets these headers to "1" in its response.
+const (
+	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.Skip
+	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
+	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
+)
+
 // TreeRequest asks an agent to send or receive its part of a copy.
 type TreeRequest struct {
 	Op   string `json:"op"`
@@ -56,6 +63,10 @@ type TreeRequest struct {
 	// Resume is true if an earlier command has left this copy unfinished. Files that have arrived are then skipped by their
 	// checksums. Both sides must support that: see HeaderTreeResume.
 	Resume bool `json:"resume,omitempty"`
+	// Skip leaves out files that the destination already has. Compress lets both sides compress with Zstandard. Each takes
+	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
+	Skip     bool `json:"skip,omitempty"`
+	Compress bool `json:"compress,omitempty"`
 	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	Sum string `json:"sum,omitempty"`
 }

@@ -1,0 +1,76 @@
+// Package zstdcodec implements filecopy.Codec with Zstandard (RFC 8878). It is a separate package so that agentd, which
+// imports filecopy, does not link the library.
+package zstdcodec
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+
+	"github.com/klauspost/compress/zstd"
+
+	"fleet.example/fleet/core/protocol/filecopy"
+)
+
+// window limits the memory that the other side can make a decoder use.
+const window = 1 << 20
+
+// codec treats all segments as one Zstandard frame, and flushes it after each segment.
+type codec struct {
+	encoder *zstd.Encoder // nil until the first Compress
+	decoder *zstd.Decoder // nil until the first Decompress
+	output  bytes.Buffer
+	input   bytes.Reader
+	plain   []byte
+}
+
+// New implements filecopy.NewCodec.
+func New() (filecopy.Codec, error) { return new(codec), nil }
+
+func (c *codec) Compress(plain []byte) (_ []byte, err error) {
+	if c.encoder == nil { // frames have their own checksums
+		c.encoder, err = zstd.NewWriter(&c.output, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithEncoderCRC(false))
+		if err != nil {
+			return nil, err
+		}
+	}
+	c.output.Reset()
+	if _, err := c.encoder.Write(plain); err != nil {
+		return nil, err
+	}
+	err = c.encoder.Flush()
+	return c.output.Bytes(), err
+}
+
+func (c *codec) Decompress(compressed []byte, size int) (_ []byte, err error) {
+	c.input.Reset(compressed)
+	if c.decoder == nil { // without concurrency, the decoder does not read ahead
+		c.decoder, err = zstd.NewReader(&c.input, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window), zstd.WithDecoderMaxMemory(window))
+		if err != nil {
+			return nil, err
+		}
+		c.plain = make([]byte, filecopy.MaxSegment)
+	}
+	if _, err := io.ReadFull(c.decoder, c.plain[:size]); err != nil {
+		return nil, fmt.Errorf("%w: cannot decompress a segment: %v", filecopy.ErrMalformed, err)
+	}
+	if c.input.Len() > 0 {
+		return nil, fmt.Errorf("%w: segment is longer than its stated size", filecopy.ErrMalformed)
+	}
+	return c.plain[:size], nil
+}
+
+func (c *codec) Close() {
+	if c.decoder != nil {
+		c.decoder.Close()
+	}
+}
+
+// Main serves a codec to the parent process, and returns the exit code.
+func Main(stdin io.Reader, stdout, stderr io.Writer) int {
+	if err := filecopy.ServeCodec(new(codec), stdin, stdout); err != nil {
+		fmt.Fprintf(stderr, "fleet-plugins %s: %v\n", filecopy.CodecVerb, err)
+		return 1
+	}
+	return 0
+}
