@@ -101,6 +101,8 @@ echo "== lists of 20,000 machines"
 go run ./contrib/bench/lists -bin "$bin"
 echo "== the start of an order at the default interval"
 go test ./contrib/test/moving -run '^$' -bench OrderStart -benchtime 5x -timeout 20m
+echo "== the bytes of patches, compared with rsync"
+go test ./contrib/test/moving -run '^$' -bench PatchBytes -benchtime 1x
 echo "== the start of a further order"
 go test ./contrib/test/moving -run '^$' -bench FurtherOrder -benchtime 1x -timeout 20m
 echo "== a batch for 5,000 machines"

@@ -7,8 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -82,12 +80,8 @@ func BenchmarkReleaseBytes(b *testing.B) {
 	small.start()
 	sh(`cp -a "$0" app; mkdir copies`)
 	report := func(row, machine string) {
-		var bothWays float64
 		stats := sh("rsync -az --delete --no-whole-file --no-human-readable --stats app/ copies/" + machine)
-		for _, found := range regexp.MustCompile(`Total bytes \w+: (\d+)`).FindAllStringSubmatch(stats, -1) {
-			bothWays += must(strconv.ParseFloat(found[1], 64))
-		}
-		b.ReportMetric(bothWays, row+"-rsync-B")
+		b.ReportMetric(rsyncBytes(stats), row+"-rsync-B")
 		b.ReportMetric(float64(w.lastDownload(machine).Downloaded.ReceivedBytes), row+"-B")
 	}
 	publish := func(version, machines string) {

@@ -55,6 +55,9 @@ A member can run anything on all machines. These flags limit the key:
   --until         only before DATE, at the machines, the depot and the plane
   --view          no orders and no output
 
+With --allow-patches, a job can read the files of versions that others publish in its releases from
+now on, so that machines download only the difference. It never reads variables or --each files.
+
 A limited key logs in by itself. At the plane, it reads states, and submits and cancels its own
 orders. It cannot change the team.
 
@@ -154,6 +157,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *loca
 	if err := editor.RequireAdmin(); err != nil {
 		return "", err
 	}
+	opts.warnIfUninvited(c, editor.Accepted, keys)
 	was := &editor.Accepted.View.List
 	list, err := opts.NextList(&editor.Accepted.View, keys)
 	if err != nil || reflect.DeepEqual(list, *was) {

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // limitFlags returns the flags that narrow the keys.
@@ -34,6 +35,11 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 			return err
 		}
 	}
+	if slices.ContainsFunc(keys, signerfile.AllowsPatches) {
+		if err := p.Team().Mode().RequireUpgraded("a key with --allow-patches"); err != nil {
+			return err
+		}
+	}
 	if opts.invite == "" || !slices.ContainsFunc(keys, isLimited) {
 		return nil
 	}
@@ -47,6 +53,16 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 		}
 	}
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
+}
+
+// warnIfUninvited warns if --allow-patches will have no effect, because files are encrypted for a key's invitation.
+func (opts *addOptions) warnIfUninvited(c *factory.Call, accepted *teamdir.Accepted, keys []wire.Signer) {
+	isUninvited := func(key wire.Signer) bool {
+		return signerfile.AllowsPatches(key) && accepted.JobReader(key.Fingerprint, time.Now()) == ""
+	}
+	if opts.invite == "" && slices.ContainsFunc(keys, isUninvited) {
+		c.Notef("fleet: warning: --allow-patches has no effect until %s gets a new invitation: %s", opts.Name, team.InviteCommand(opts.Name))
+	}
 }
 
 // limitToMachines applies --on.

@@ -29,6 +29,7 @@ type Narrowing struct {
 	untilSet   bool
 	fetch      []string
 	view       bool
+	patches    bool
 }
 
 // Flags returns the flags.
@@ -46,6 +47,7 @@ func (n *Narrowing) Flags() command.Flags {
 // TeamFlags returns Flags, and those that only a team's list takes.
 func (n *Narrowing) TeamFlags() command.Flags {
 	return n.Flags().With(
+		command.Bool(&n.patches, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
 		command.Strings(&n.fetch, "allow-fetch", "let the keys fetch the regular files below `DIR`; can be repeated"),
 		command.Bool(&n.view, "view", "let the keys only read states, without output"),
 	)
@@ -75,7 +77,9 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 
 // OnlyUntil reports whether --until is the only flag that was given.
 func (n *Narrowing) OnlyUntil() bool {
-	return n.untilSet && !n.ordersOnly && !n.files && !n.view && len(n.commands)+len(n.scripts)+len(n.releases)+len(n.fetch) == 0
+	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.files, n.view, n.patches}, true)
+	hasList := len(n.commands)+len(n.scripts)+len(n.releases)+len(n.fetch) > 0
+	return n.untilSet && !hasSwitch && !hasList
 }
 
 // MoveEnd returns those of the keys that have an end, with the end of --until. Their other limits stay. OnlyUntil must be true.
@@ -109,14 +113,18 @@ func isEmpty(limits *wire.SignerLimits) bool {
 
 // check refuses limits that contradict each other.
 func (n *Narrowing) check(limits *wire.SignerLimits) error {
-	confines := len(limits.Commands)+len(limits.Scripts) > 0
+	scripts := signerfile.RunnableScripts(limits)
+	confines := len(limits.Commands)+len(scripts) > 0
+	publishesFiles := limits.Files && len(limits.Releases) > 0
 	switch {
 	case limits.View && (confines || len(limits.Fetch) > 0 || n.ordersOnly):
-		return fault.Usagef("cannot combine --view with other permissions").WithHint("leave it out, because every key of a team can read states")
-	case limits.Files && len(limits.Scripts) == 0:
+		return fault.Usagef("cannot combine --view with other permissions").WithHint("omit --view; every key in a team can already view status")
+	case limits.Files && len(scripts) == 0:
 		return fault.Usagef("--allow-files needs --allow-script")
 	case len(limits.Releases) > 0 && !confines:
 		return fault.Usagef("--allow-release needs --allow-script or --allow")
+	case signerfile.AllowsPatches(wire.Signer{Limits: limits}) && !publishesFiles:
+		return fault.Usagef("--allow-patches requires --allow-release and --allow-files")
 	}
 	return nil
 }
@@ -133,7 +141,11 @@ func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	}
 	limits := *cmp.Or(key.Limits, given)
 	replaceIfGiven(&limits.Commands, given.Commands)
-	replaceIfGiven(&limits.Scripts, given.Scripts)
+	limits.Scripts = signerfile.RunnableScripts(&limits)
+	replaceIfGiven(&limits.Scripts, signerfile.RunnableScripts(given))
+	if n.patches || signerfile.AllowsPatches(key) {
+		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
+	}
 	replaceIfGiven(&limits.Releases, given.Releases)
 	replaceIfGiven(&limits.Fetch, given.Fetch)
 	limits.Files = limits.Files || given.Files
@@ -178,6 +190,9 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 			return nil, fault.Usagef("--allow-script: %w", err)
 		}
 		limits.Scripts = append(limits.Scripts, script)
+	}
+	if n.patches {
+		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
 	}
 	if n.untilSet {
 		until, err := parseDate(n.until)

@@ -196,11 +196,14 @@ func DescribeWork(s wire.Signer) string {
 	for _, argv := range s.Limits.Commands {
 		allowed = append(allowed, FormatCommand(argv))
 	}
-	for _, script := range s.Limits.Scripts {
+	for _, script := range RunnableScripts(s.Limits) {
 		allowed = append(allowed, fmt.Sprintf("script %s (%.12s)", script.Name, script.SHA256))
 	}
 	if s.Limits.Files {
 		allowed = append(allowed, "with files")
+	}
+	if AllowsPatches(s) {
+		allowed = append(allowed, "with patches")
 	}
 	for _, release := range s.Limits.Releases {
 		allowed = append(allowed, "as release "+release)

@@ -100,6 +100,11 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 	if v.Files == v.Number || v.Promotes != 0 {
 		s.addPatches(ctx, r, ready)
 	}
+	if v.Files == v.Number || (v.Rollback && v.Files != 0) {
+		if v.OwnFiles, err = s.shelf.SealFilesForJobs(r, v); err != nil {
+			return err
+		}
+	}
 	v.EntryParts = len(r.ObjectsOf(history.KindEntries, v.Number))
 	work := *v.Content
 	if v.Promotes != 0 {
@@ -134,10 +139,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), left)
 	}
 	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
-	if r.TrustOf(v.Signer) != history.Full {
-		v.OwnFiles, err = s.shelf.SealOwnFiles(work.Files)
-	}
-	return err
+	return nil
 }
 
 // storeDocument writes the document of a version that storeParts has completed.

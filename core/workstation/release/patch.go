@@ -1,7 +1,9 @@
 package release
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -11,12 +13,15 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/depot/patch"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
@@ -31,29 +36,47 @@ type downloads struct {
 	notes    []string                    // for the plan
 }
 
-func (s *sender) planDownloads(r *history.Release, d *planner.Delivery, orders *batch.Plan) downloads {
-	v := d.Version
+func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
+	v := ready.Version
 	if v.Files == 0 {
 		return downloads{}
 	}
-	plan := s.findHoldings(r, d, orders)
+	plan := s.findHoldings(r, ready.Delivery, ready.orders)
 	var target depot.KeptFiles
 	if v.Content.Files != nil {
 		target = *v.Content.Files
 	} else if survey, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
+		target.SHA256 = v.Content.Work.FilesSHA256
 		target.SizeBytes = survey.Bytes
 	}
-	useful := []string{target.SHA256}
-	for _, p := range v.Content.Patches() {
-		useful = append(useful, p.Base)
+	useful := append([]string{target.SHA256}, basesOf(v.Content.Patches())...)
+	if ready.request.Jobs[0].KeptFiles != nil {
+		useful = append(useful, planner.PatchBases(useful, plan.machines)...)
 	}
-	if isNew := r.Revision(v.Number) == nil; isNew { // it gets patches, or is a rollback to files that the machines keep
-		useful = append(useful, planner.PatchBases(target.SHA256, plan.machines)...)
-	}
-	if d.Action() == planner.Installs {
+	if ready.Action() == planner.Installs {
 		plan.notes = planner.WholeDownloadNotes(target.SizeBytes, useful, plan.machines)
 	}
+	if len(plan.notes) > 0 && slices.ContainsFunc(plan.machines, planner.Holding.IsUnreadable) {
+		plan.notes = append(plan.notes, s.suggestAllowPatches(r)...)
+	}
 	return plan
+}
+
+// suggestAllowPatches returns a note for a job that lacks --allow-patches, or nothing.
+func (s *sender) suggestAllowPatches(r *history.Release) []string {
+	own, err := s.shelf.OwnKey(r)
+	if err != nil || !own.Confined() || signerfile.AllowsPatches(own.Signer) {
+		return nil
+	}
+	grant := printable.Shell("fleet", "team", "add", own.Comment, "--keep-limits", "--allow-patches")
+	return []string{"to let this job make patches from the versions that others publish from now on, an administrator can run: " + grant}
+}
+
+func basesOf(patches []*depot.KeptPatch) (bases []string) {
+	for _, p := range patches {
+		bases = append(bases, p.Base)
+	}
+	return bases
 }
 
 func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *batch.Plan) downloads {
@@ -84,62 +107,129 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 
 // addPatches gives a new version or promotion the patches from what its machines have.
 func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prepared) {
-	work := ready.Version.Content
+	ready.hasOwnPatches = true
+	v := ready.Version
+	work := v.Content
 	if work.Files == nil || work.Files.SizeBytes < planner.MinPatched {
 		return
 	}
-	maker := patchMaker{sender: s, release: r, ready: ready}
-	defer maker.scratch.close()
+	machines := ready.downloads.machines
 	patches := work.Patches() // a promotion keeps those of its version
-	bases := planner.PatchBases(work.Files.SHA256, ready.downloads.machines)
-	if planner.WantsPatchFromNothing(work.Files, bases, ready.downloads.machines) {
+	covered := append(basesOf(patches), work.Files.SHA256)
+	bases := planner.PatchBases(covered, machines)
+	if !slices.Contains(covered, "") && planner.WantsPatchFromNothing(work.Files, slices.Concat(covered, bases), machines) {
 		bases = append(bases, "")
 	}
-	for i, base := range bases {
-		if slices.ContainsFunc(patches, func(p *depot.KeptPatch) bool { return p.Base == base }) {
-			continue
-		}
-		switch made, err := maker.store(ctx, i, base); {
-		case err == nil:
-			patches = append(patches, made)
-		case base != "" && ctx.Err() == nil:
-			s.noteNoPatch(ready, base, err)
-		}
-	}
-	planner.SortPatches(patches, bases)
+	maker := patchMaker{sender: s, release: r, ready: ready, files: work.Files, store: s.shelf.Store}
+	patches = append(patches, maker.makeAll(ctx, history.FilesPrefix(v.Release, v.Number)+history.PatchPiece, bases)...)
+	planner.SortPatches(patches, planner.PatchBases([]string{work.Files.SHA256}, machines))
 	if len(patches) > 0 {
 		work.Patch, work.MorePatches = patches[0], patches[1:]
 	}
 }
 
-func (s *sender) noteNoPatch(ready *prepared, base string, cause error) {
+// rollbackPatchTime limits how long making patches can delay a rollback.
+const rollbackPatchTime = 30 * time.Second
+
+// filesSource returns batch.Job.KeptFiles for a delivery. It returns nil if the version has no files, or if a job must upload
+// them again.
+func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.Context, depot.Reservation) (*wire.OrderFiles, error) {
+	v := ready.Version
+	if v.Files == 0 {
+		return nil
+	}
+	var uploaded *depot.KeptFiles
+	if ready.UploadsOwnFiles {
+		uploaded = s.shelf.UploadedFiles(r, v)
+		if uploaded == nil || uploaded.SHA256 != v.Content.Work.FilesSHA256 {
+			return nil
+		}
+	}
+	return func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
+		files := cmp.Or(uploaded, v.Content.Files) // a new version has its files only after the upload
+		patches := v.Content.Patches()
+		if !ready.hasOwnPatches && files.SizeBytes >= planner.MinPatched {
+			patches = s.withMissingPatches(ctx, r, ready, files, room.Until())
+		}
+		return files.Offer(ctx, s.shelf.Store, room, s.client.Depot.Route, patches)
+	}
+}
+
+// withMissingPatches returns a stored version's patches, and new ones for the machines that none of them fits. Documents never
+// change, so only these orders refer to the new patches, and the depot removes them at the given time. Their names are not
+// those of a version's files, because a job would try to prune them without having the right to.
+func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *prepared, files *depot.KeptFiles, until time.Time) []*depot.KeptPatch {
+	if s.client.Urgent {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, rollbackPatchTime)
+		defer cancel()
+	}
+	machines := ready.downloads.machines
+	patches := ready.Version.Content.Patches()
+	bases := planner.PatchBases(append(basesOf(patches), files.SHA256), machines)
+	maker := patchMaker{sender: s, release: r, ready: ready, files: files, store: expiringShelf{s.shelf.Store, until}}
+	patches = append(patches, maker.makeAll(ctx, history.ShelfPrefix+r.Name+"/"+history.PatchPiece+strings.ToLower(rand.Text())+"-", bases)...)
+	planner.SortPatches(patches, planner.PatchBases([]string{files.SHA256}, machines))
+	return patches
+}
+
+// expiringShelf stores every object until a fixed time.
+type expiringShelf struct {
+	depot.Shelf
+	until time.Time
+}
+
+func (s expiringShelf) Put(ctx context.Context, room depot.Reservation, name string, data []byte, _ time.Time) error {
+	return s.Shelf.Put(ctx, room, name, data, s.until)
+}
+
+func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause error) {
 	var names []string
 	for _, m := range ready.downloads.machines {
 		if m.Files == base {
 			names = append(names, m.Machine)
 		}
 	}
-	why := "fleet cannot make a patch: " + cause.Error()
+	why := "cannot make a patch: " + cause.Error()
 	if errors.Is(cause, patch.ErrTooDifferent) {
-		why = cause.Error() + "; patches need uncompressed files"
+		why = cause.Error() + "; patches only work on uncompressed files"
 	}
-	s.client.Progress.Notef("fleet: %s must download all of %s (%s), because %s", phrase.Names(names), ready.Version.Mark(),
-		phrase.DecimalSize(ready.Version.Content.Files.SizeBytes), why)
+	note := s.client.Progress.Notef
+	if ready.Version.Rollback { // most machines still have the files of their previous version
+		note = s.client.Progress.Verbosef
+	}
+	note("fleet: %s must download all of %s (%s): %s", phrase.Names(names), ready.Version.Mark(), phrase.DecimalSize(size), why)
 }
 
-// patchMaker makes the patches of one revision.
+// patchMaker makes the patches that lead to one archive.
 type patchMaker struct {
 	*sender
 	release *history.Release
 	ready   *prepared
+	files   *depot.KeptFiles
+	store   depot.Shelf
+
 	scratch scratchFiles
 	target  *io.SectionReader // nil before the first patch
 }
 
-func (m *patchMaker) store(ctx context.Context, number int, base string) (_ *depot.KeptPatch, err error) {
-	v := m.ready.Version
+// makeAll stores a patch from each base, under names that begin with the prefix. It reports and skips those that fail.
+func (m *patchMaker) makeAll(ctx context.Context, prefix string, bases []string) (patches []*depot.KeptPatch) {
+	defer m.scratch.close()
+	for i, base := range bases {
+		switch made, err := m.makeOne(ctx, fmt.Sprintf("%s%d-", prefix, i), base); {
+		case err == nil:
+			patches = append(patches, made)
+		case base != "" && ctx.Err() == nil:
+			m.noteNoPatch(m.ready, base, m.files.SizeBytes, err)
+		}
+	}
+	return patches
+}
+
+func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot.KeptPatch, err error) {
 	if m.target == nil {
-		if m.target, err = m.copyFiles(ctx, &m.scratch, v.Content.Files); err != nil {
+		if m.target, err = m.copyFiles(ctx, &m.scratch, m.files); err != nil {
 			return nil, err
 		}
 	}
@@ -159,8 +249,7 @@ func (m *patchMaker) store(ctx context.Context, number int, base string) (_ *dep
 	if err != nil {
 		return nil, err
 	}
-	prefix := fmt.Sprintf("%s%s%d-", history.FilesPrefix(v.Release, v.Number), history.PatchPiece, number)
-	kept, err := depot.KeepFiles(ctx, m.shelf.Store, room, prefix, made)
+	kept, err := depot.KeepFiles(ctx, m.store, room, prefix, made)
 	if err != nil {
 		return nil, errors.Join(err, m.dropFiles(ctx, m.release, kept))
 	}
@@ -170,7 +259,7 @@ func (m *patchMaker) store(ctx context.Context, number int, base string) (_ *dep
 // copyFiles takes an archive from the person's files or the cache, and otherwise from the depot.
 func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files *depot.KeptFiles) (*io.SectionReader, error) {
 	nearby := files.Open(ctx, m.shelf.CachedFiles())
-	if m.ready.FromDraft && files == m.ready.Version.Content.Files {
+	if m.ready.FromDraft && files == m.files {
 		local, done := batch.Archive(m.draftFiles)
 		defer done()
 		nearby = local

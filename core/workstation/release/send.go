@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
@@ -100,11 +99,6 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	if v.Entries != 0 {
 		job.Each = s.eachSource(ctx, r, v, job.Bases)
 	}
-	if v.Files != 0 && !d.UploadsOwnFiles {
-		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-			return v.Content.Files.Offer(ctx, s.shelf.Store, room, s.client.Depot.Route, v.Content.Patches())
-		}
-	}
 	job.Machines, err = s.withLinks(d.Machines)
 	request.Jobs = []batch.Job{job}
 	return request, err
@@ -141,6 +135,8 @@ type prepared struct {
 	orders    *batch.Plan
 	frozen    []*history.Machine // they have left the delivery
 	downloads downloads
+	// hasOwnPatches means that this command has already tried to make the patches, as part of a new revision.
+	hasOwnPatches bool
 }
 
 // prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
@@ -153,11 +149,13 @@ func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Del
 	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
 		return nil, err
 	}
-	orders, err := s.client.Prepare(ctx, request)
-	if err != nil {
+	ready := &prepared{Delivery: d, request: request, frozen: frozen}
+	request.Jobs[0].KeptFiles = s.filesSource(r, ready)
+	if ready.orders, err = s.client.Prepare(ctx, request); err != nil {
 		return nil, err
 	}
-	return &prepared{d, request, orders, frozen, s.planDownloads(r, d, orders)}, orders.Check()
+	ready.downloads = s.planDownloads(r, ready)
+	return ready, ready.orders.Check()
 }
 
 // storeForOrders writes what the depot must have before the plane gets further orders for a version.

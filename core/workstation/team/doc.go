@@ -26,6 +26,7 @@
 //	before            after                                   gain
 //	only listed work  no --allow, --allow-script or similar   GainAnything
 //	only listed work  another command, script, release, ...   GainWork
+//	no patches        --allow-patches                         GainPatches
 //	--on              no --on, or another machine             GainAllMachines, GainMachines
 //	--until           no --until, or a later date             GainNoEnd, GainTime
 //	any limit         no limit                                GainMember

@@ -47,13 +47,14 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 		return invited, err
 	}
 	invited.Key = own.Secret()
-	if !v.Mode().InDepot() {
+	if v.Mode().InDepot() {
+		if err := passOnDecline(ctx, s, name); err != nil {
+			return invited, err
+		}
+		invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
+	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, only PatchReaders needs the record
 		return invited, nil
 	}
-	if err := passOnDecline(ctx, s, name); err != nil {
-		return invited, err
-	}
-	invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return invited, err

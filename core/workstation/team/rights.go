@@ -44,6 +44,7 @@ const (
 	GainMember      Gain = "read and change everything that the team shares"
 	GainAnything    Gain = "run anything"
 	GainWork        Gain = "run, fetch or publish something new"
+	GainPatches     Gain = "read the files that others publish in its releases"
 	GainAllMachines Gain = "work on all machines"
 	GainMachines    Gain = "work on more machines"
 	GainNoEnd       Gain = "keep access with no expiry date"
@@ -113,6 +114,7 @@ func limitsOf(key wire.Signer) wire.SignerLimits { return *cmp.Or(key.Limits, &w
 func gainsOver(before, after teamlist.Key) []Gain {
 	gains := []Gain{
 		workGain(before.Signer, after.Signer),
+		patchGain(before.Signer, after.Signer),
 		machineGain(before.Signer, after.Signer),
 		timeGain(before.End(), after.End()),
 		roleGain(before, after),
@@ -142,12 +144,20 @@ func workGain(before, after wire.Signer) Gain {
 	return ""
 }
 
+func patchGain(before, after wire.Signer) Gain {
+	couldRead := isFull(before) || signerfile.AllowsPatches(before)
+	if !couldRead && signerfile.AllowsPatches(after) {
+		return GainPatches
+	}
+	return ""
+}
+
 // allowedWork returns one comparable text for each thing that the limits allow.
 func allowedWork(limits *wire.SignerLimits) (work []string) {
 	for _, argv := range limits.Commands {
 		work = append(work, "command "+signerfile.FormatCommand(argv))
 	}
-	for _, script := range limits.Scripts {
+	for _, script := range signerfile.RunnableScripts(limits) {
 		work = append(work, "script "+script.SHA256)
 	}
 	for _, release := range limits.Releases {

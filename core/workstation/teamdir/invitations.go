@@ -87,6 +87,16 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 	return open
 }
 
+// JobReader returns the public age key of a limited key's current invitation, or "" if none is recorded.
+func (a *Accepted) JobReader(fingerprint string, now time.Time) string {
+	for _, i := range a.openInvitations(now) {
+		if i.For == fingerprint && i.isLasting() {
+			return i.Reader
+		}
+	}
+	return ""
+}
+
 // envelopes returns an envelope for each open invitation that is not among "served". It returns none unless the ring has the
 // team's present key.
 func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.Envelope, _ error) {

@@ -103,7 +103,8 @@ type VersionDoc struct {
 	Body   []byte `json:"body"`
 	// DigestWithoutWindow is set if the version has a window, so that it can get another window for other machines.
 	DigestWithoutWindow []byte `json:"digest_without_window,omitempty"`
-	// OwnFiles is body.Files, sealed for the job that has uploaded them, so that its next version can have a patch.
+	// OwnFiles is body.Files, encrypted for the job that uploaded them and for jobs with --allow-patches, so that their
+	// next version can have a patch.
 	OwnFiles []byte `json:"own_files,omitempty"`
 
 	// MaxFailed is the number of failures that end the version after its canaries have succeeded, or 0.

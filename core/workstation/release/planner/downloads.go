@@ -26,12 +26,16 @@ type Holding struct {
 	OldAgent bool // it applies no patches
 }
 
-// PatchBases returns the archives that most of the machines have, except for the target. In a tie, the later version wins.
-func PatchBases(target string, machines []Holding) []string {
+// IsUnreadable reports whether the machine could use a patch, if only the command could read its installed files.
+func (m Holding) IsUnreadable() bool { return m.Number != 0 && m.Files == "" && !m.OldAgent }
+
+// PatchBases returns the archives that most of the machines have. In a tie, the later version wins. It leaves out the
+// covered archives: the target, and the bases of existing patches.
+func PatchBases(covered []string, machines []Holding) []string {
 	counts := map[string]int{}
 	latest := map[string]int64{}
 	for _, m := range machines {
-		if m.Files != "" && m.Files != target && !m.OldAgent {
+		if m.Files != "" && !slices.Contains(covered, m.Files) && !m.OldAgent {
 			counts[m.Files]++
 			latest[m.Files] = max(latest[m.Files], m.Number)
 		}
@@ -73,7 +77,7 @@ func (m Holding) whyWhole(useful []string) string {
 		return "no earlier version is installed"
 	case m.OldAgent:
 		return "the agent is too old for patches"
-	case m.Files == "":
+	case m.IsUnreadable():
 		return "this key cannot read the files of the installed version"
 	case !slices.Contains(useful, m.Files):
 		return "there is no patch from the installed version"

@@ -18,8 +18,8 @@ func holdingsOf(letters string) (machines []Holding) {
 }
 
 func TestBasesOfPatches(t *testing.T) { // R53
-	for machines, want := range map[string]string{"": "", "-t": "", "A": "", "aab": "ab", "ab": "ba", "aabcd": "adc"} {
-		if got := strings.Join(PatchBases("t", holdingsOf(machines)), ""); got != want {
+	for machines, want := range map[string]string{"": "", "-t": "", "A": "", "aab": "ab", "ab": "ba", "aabcd": "adc", "ppabc": "cba"} {
+		if got := strings.Join(PatchBases([]string{"t", "p"}, holdingsOf(machines)), ""); got != want {
 			t.Errorf("%s: got %q, want %q", machines, got, want)
 		}
 	}

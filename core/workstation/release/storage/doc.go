@@ -12,4 +12,6 @@
 //	entries  some entries of --each, sealed for the team's key; NUMBER is that of the version that began the set
 //	copies   some of these entries, each sealed for its machine, so that a job can pass them on without reading them
 //	files    the objects of a depot.KeptFiles, as files.NUMBER.PIECE, and of a revision's patches, as files.NUMBER.patch-N-PIECE
+//
+// A patch for later orders has no document. It is stored as patch-RANDOM-PIECE, and expires with those orders.
 package storage

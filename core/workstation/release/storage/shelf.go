@@ -246,28 +246,3 @@ func (s *Shelf) ScopeOf(r *history.Release, machines history.Selection) []byte {
 	text, _ := json.Marshal(machines) // cannot fail
 	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.Team.Chain.Identity, r.Name), text)
 }
-
-// SealOwnFiles returns VersionDoc.OwnFiles. For a job with an invitation, the depot key is that of the invitation.
-func (s *Shelf) SealOwnFiles(files *depot.KeptFiles) ([]byte, error) {
-	text, err := json.Marshal(files)
-	if err != nil {
-		return nil, err
-	}
-	return depot.Seal([]string{s.Client.Depot.Key.Reader()}, text)
-}
-
-// ReadableFiles returns the files of a version, or nil if this command cannot read them.
-func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) (files *depot.KeptFiles) {
-	if v.Content != nil {
-		return v.Content.Files
-	}
-	uploader := r.Revision(v.Files)
-	if uploader == nil {
-		return nil
-	}
-	text, err := s.Client.Depot.Key.Open(uploader.OwnFiles)
-	if err != nil || json.Unmarshal(text, &files) != nil {
-		return nil
-	}
-	return files
-}

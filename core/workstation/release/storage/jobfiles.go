@@ -1,0 +1,73 @@
+package storage
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// SealFilesForJobs returns VersionDoc.OwnFiles for a new version with files, or nil if no job may read them. The result opens
+// only the archive, which contains neither variables nor per-machine files (R53).
+func (s *Shelf) SealFilesForJobs(r *history.Release, v *history.Revision) ([]byte, error) {
+	readers, err := team.PatchReaders(s.Client.Dirs, s.Team, r.Name, r.Rights.Now)
+	if err != nil { // this only costs the next version its patch
+		s.Client.Progress.Notef("fleet: warning: cannot share the files of %s with jobs that have --allow-patches: %v", v.Mark(), err)
+	}
+	if r.TrustOf(v.Signer) != history.Full { // a job's depot key is that of its invitation
+		readers = append(readers, s.Client.Depot.Key.Reader())
+	}
+	if len(readers) == 0 {
+		return nil, nil
+	}
+	text, err := json.Marshal(v.Content.Files)
+	if err != nil {
+		return nil, err
+	}
+	return depot.Seal(slices.Compact(slices.Sorted(slices.Values(readers))), text)
+}
+
+// ReadableFiles returns the files of a version, or nil if this command cannot read them.
+func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) *depot.KeptFiles {
+	if v.Content != nil {
+		return v.Content.Files
+	}
+	if files := s.openOwnFiles(v); files != nil {
+		return files
+	}
+	return s.openOwnFiles(r.Revision(v.Files))
+}
+
+// UploadedFiles returns the files that this job's key uploaded for a version, if the depot still has all of them.
+func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.KeptFiles {
+	uploader := r.Revision(v.Files)
+	own, err := s.OwnKey(r)
+	if err != nil || uploader == nil || uploader.Signer != own.Fingerprint {
+		return nil
+	}
+	files := s.openOwnFiles(uploader)
+	if files == nil {
+		return nil
+	}
+	for piece := range files.MACs {
+		if _, isListed := s.listing[fmt.Sprint(files.Prefix, piece)]; !isListed {
+			return nil
+		}
+	}
+	return files
+}
+
+// openOwnFiles returns nil unless v exists and its OwnFiles is encrypted for this command.
+func (s *Shelf) openOwnFiles(v *history.Revision) (files *depot.KeptFiles) {
+	if v == nil {
+		return nil
+	}
+	text, err := s.Client.Depot.Key.Open(v.OwnFiles)
+	if err != nil || json.Unmarshal(text, &files) != nil {
+		return nil
+	}
+	return files
+}

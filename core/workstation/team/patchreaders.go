@@ -1,0 +1,50 @@
+package team
+
+import (
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// mayReadFiles reports whether --allow-patches currently lets a key read the files of a release.
+func mayReadFiles(key teamlist.Key, release string, now time.Time) bool {
+	return signerfile.AllowsPatches(key.Signer) && key.MayPublish(release) && !key.Expired(now)
+}
+
+// PatchReaders returns the public age keys of the jobs that may read a release's files (R53). The team must have a chain.
+func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now time.Time) (readers []string, _ error) {
+	jobs := slices.DeleteFunc(v.List.Keys(), func(key teamlist.Key) bool { return !mayReadFiles(key, release, now) })
+	if len(jobs) == 0 {
+		return nil, nil
+	}
+	state, err := dirs.TeamState(v.List.Team)
+	if err != nil {
+		return nil, err
+	}
+	var stored teamdir.Accepted
+	if err := durable.ReadJSON(filepath.Join(state, localstate.ChainPrefix+acceptedFile), &stored); err != nil {
+		return nil, err
+	}
+	accepted, err := teamdir.Read(v.Dir, &stored) // invitations are not part of the stored state
+	if err != nil || accepted.Chain == nil {
+		return nil, err
+	}
+	for _, job := range jobs {
+		if reader := accepted.JobReader(job.Fingerprint, now); reader != "" {
+			readers = append(readers, reader)
+		}
+	}
+	return readers, nil
+}
+
+// allowsPatches reports whether a key has --allow-patches.
+func allowsPatches(key teamdir.Key) bool {
+	rights, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
+	return signerfile.AllowsPatches(rights)
+}
