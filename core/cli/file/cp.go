@@ -60,6 +60,8 @@ symbolic links as links. It reports and skips FIFOs, sockets and devices. Each f
 atomically, except with --in-place. For a growing log, fleet copies the content that existed at
 the start.
 
+fleet skips files that already have the same time and content, and compresses on slow links.
+
 If the connection drops, fleet reconnects and continues. After an interruption or a failure, run
 the same command again to resume the copy in the same place, skipping what was already
 transferred.`,
