@@ -46,7 +46,7 @@ func TestOneCommandServesTwoCustomers(t *testing.T) { // R51, R53
 	device.gets("fleet-join.sh", signedBuild{})
 	_, joined := device.asksToJoin("")
 	code := regexp.MustCompile(`"long_code":"([^"]+)"`).FindStringSubmatch(s.sh(s.near, "kiosk-3", "cat ~/enroll.out"))[1]
-	w.shows("left till=v3 for kiosk-3", "approve", code, "--yes", "--name", "kiosk-3", "--label", "role=kiosk", "--label", "customer=a")
+	w.shows("queued till=v3 for kiosk-3", "approve", code, "--yes", "--name", "kiosk-3", "--label", "role=kiosk", "--label", "customer=a")
 	if err := <-joined; err != nil {
 		t.Fatal(err)
 	}

@@ -272,7 +272,7 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 
 	mo := w.newComputer("mo")
 	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
-	if said := w.logs("admit", "kiosk-1", "--replace", "--out", w.dir+"/admissions"); !strings.Contains(said, "left till=v1 for kiosk-1, until") {
+	if said := w.logs("admit", "kiosk-1", "--replace", "--out", w.dir+"/admissions"); !strings.Contains(said, "queued till=v1 for kiosk-1, until") {
 		t.Errorf("want the release and its date, got\n%s", said)
 	}
 	w.sh(spare, "root", "mkdir -p /boot")

@@ -207,7 +207,7 @@ func (s *shops) admitsWithoutFirstPerson() {
 			s.t.Fatal("cannot remove", name, err)
 		}
 	}
-	if out := s.types(s.mo.world, "Add a machine", 0); !strings.Contains(out, "left till=v4 for kiosk-3, until ") {
+	if out := s.types(s.mo.world, "Add a machine", 0); !strings.Contains(out, "queued till=v4 for kiosk-3, until ") {
 		s.t.Errorf("fleet admit does not name the order: %s", out)
 	}
 	s.joins("kiosk-3")

@@ -216,7 +216,7 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 	w.shows("its files remain in the account dana", install("--become", "--replace")...)
 	w.hasMachines(1)
 	w.shows("web: root", "exec", "-l", "role=web", "--", "id", "-un")
-	w.shows("would leave app=v1", "release", "sync", "--dry-run")
+	w.shows("would queue app=v1", "release", "sync", "--dry-run")
 	w.sh(h, "dana", "test -e ~/deployed && test -d "+dataGlob)
 	w.fails(9, "add --sudo", install()...)
 

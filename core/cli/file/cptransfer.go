@@ -117,7 +117,7 @@ func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Re
 		if gotFurther || !again {
 			lastProgress = time.Now()
 			useless = 0
-			t.note("connection lost, connecting again: " + err.Error())
+			t.note("connection lost, reconnecting: " + err.Error())
 		}
 		if time.Since(lastProgress) > agentclient.DefaultPatience && useless >= uselessTries {
 			return outcome.Result, fault.New(fault.Unreachable, "agent_unreachable", "copy interrupted: %w", err).
@@ -161,7 +161,7 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 func (t *transfer) begin(placement string) {
 	t.dst.placement = placement
 	if err := t.mark.write(placement); err != nil {
-		cmdflags.Verbosef(t.call, "a repeated command will not continue this copy: %v", err)
+		cmdflags.Verbosef(t.call, "rerunning the command will not resume this copy: %v", err)
 	}
 }
 

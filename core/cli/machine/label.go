@@ -36,7 +36,7 @@ func labelCommand(via reach.Reach) *command.Command {
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasecmd.CatchUpHelp + " --dry-run shows which versions the labels would change.\n\n" + ownLabelsHelp,
+		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasecmd.CatchUpHelp + " --dry-run shows which versions would change as a result of the labels.\n\n" + ownLabelsHelp,
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
 		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
@@ -111,7 +111,7 @@ type labelling struct {
 func labelRequest(args []string) (wire.LabelRequest, error) {
 	req := wire.LabelRequest{Set: map[string]string{}}
 	if len(args) == 0 {
-		return req, fault.Usagef("a label is missing: KEY=VALUE sets a label, KEY- removes it")
+		return req, fault.Usagef("no label given: KEY=VALUE sets a label, KEY- removes it")
 	}
 	for _, a := range args {
 		k, v, set := strings.Cut(a, "=")

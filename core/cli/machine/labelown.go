@@ -16,12 +16,12 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-const ownLabelsHelp = `fleet.window=sun.0200-0400 is the machine's window for new versions and for runs with --reboot,
-in its local time, unless the command has --window. The spelling of that flag works too.
-fleet.freeze=NAME keeps the machine at its version of a release, unless a command names the
-machine. NAME can be "all". Setting either label replaces or cancels the waiting orders of
-releases. Both need an upgraded team. They guard against slips, not against a stolen key, and
-older command lines ignore them.`
+const ownLabelsHelp = `fleet.window=sun.0200-0400 sets the machine's maintenance window, in its local time. It applies
+to new versions and to runs with --reboot, unless the command sets --window. The label also
+accepts the syntax of --window. fleet.freeze=NAME keeps the machine at its current version of a
+release, unless a command names the machine explicitly. NAME can be "all". Setting either label
+replaces or cancels waiting release orders. Both labels require an upgraded team. They protect
+against mistakes, not against a stolen key, and older versions of fleet ignore them.`
 
 // changeLabels are the labels that say when a machine may change.
 var changeLabels = []string{releasestate.WindowLabel, releasestate.FreezeLabel}

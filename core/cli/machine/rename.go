@@ -68,7 +68,7 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 	}
 	if err := relabelReplaced(ctx, plane, client, former, opts.name); err != nil {
 		const label = naming.ReplacedLabel + "="
-		c.Notef("fleet: warning: cannot update the devices that %s has replaced: %s; run: %s", former, fault.Of(err).Msg,
+		c.Notef("fleet: warning: cannot update the devices that %s replaced: %s; run: %s", former, fault.Of(err).Msg,
 			command.Quote("fleet", "label", "-l", label+former, label+opts.name))
 	}
 	for _, other := range planeops.Namesakes(ctx, client, planeops.KnownLinks(plane), m.ID, m.Name) {

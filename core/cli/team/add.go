@@ -40,7 +40,7 @@ func addCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "add",
 		Args:    "NAME",
-		Summary: "add a member or a key to the team's list, as an administrator",
+		Summary: "add a member or a key to the team (administrators only)",
 		Help: `Get the public key from the person, and not from the plane. With --invite, fleet does all that is
 needed at the machines, the depot and the plane, and has the exit code of fleet team sync. You must
 be an owner of the plane, as --admin makes the member. Send the person the file. Without --invite,
@@ -71,11 +71,11 @@ only one key with --keep-limits or --until, give its fingerprint in --key.`,
 		Max:        1,
 		Positional: []*string{&opts.Name},
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.keyFile, "key", "", "`FILE` with the public keys of the member"),
-			command.Bool(&opts.Admin, "admin", "let the member sign the list of members").SetAnywhere(&opts.AdminSet),
+			command.String(&opts.keyFile, "key", "", "`FILE` with the member's public keys"),
+			command.Bool(&opts.Admin, "admin", "let the member sign the member list").SetAnywhere(&opts.AdminSet),
 			command.String(&opts.invite, "invite", "", "also sync, and write an invitation to the new private `FILE`"),
-			command.Bool(&opts.keepLimits, "keep-limits", "change only the limits that are given, and keep the member's other limits"),
-			command.Bool(&opts.yes, "yes", "do not ask before wider rights"),
+			command.Bool(&opts.keepLimits, "keep-limits", "change only the specified limits, and keep the member's other limits"),
+			command.Bool(&opts.yes, "yes", "widen permissions without prompting"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		).With(opts.limitFlags().For("limits")...),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -121,7 +121,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	planeErr := opts.updatePlane(ctx, c, p, change)
 	if planeErr != nil && opts.invite == "" {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(planeErr))
-		c.Notef("fleet: warning: if %s can log in, the plane keeps the earlier rights until an owner repeats this command", opts.Name)
+		c.Notef("fleet: warning: if %s can log in, the plane keeps their previous permissions until an owner reruns this command", opts.Name)
 	}
 	if opts.invite == "" {
 		return printTeam(c, p, next)
@@ -161,7 +161,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *loca
 	was := &editor.Accepted.View.List
 	list, err := opts.NextList(&editor.Accepted.View, keys)
 	if err != nil || reflect.DeepEqual(list, *was) {
-		return "The list already says that.", err
+		return "The member list is already up to date.", err
 	}
 	if chain := editor.Accepted.Chain; chain != nil {
 		warning, err := team.CheckSize(chain.Given.SizeWith(list.Roster), &was.Roster, &list.Roster)
@@ -172,7 +172,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *loca
 			c.Notef("fleet: warning: %s", warning)
 		}
 	}
-	next = commitFirst(p.Team()) + "Give the machines the new list: fleet team sync"
+	next = commitFirst(p.Team()) + "Send the new member list to the machines: fleet team sync"
 	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
 		next += "\nIf the plane has locked " + opts.Name + ", run: " + opts.unlockHint(p.Team())
 	}

@@ -21,7 +21,7 @@ import (
 // limitFlags returns the flags that narrow the keys.
 func (opts *addOptions) limitFlags() command.Flags {
 	return opts.narrowing.TeamFlags().With(
-		command.Strings(&opts.on, "on", "let limited keys work only on these `MACHINES`: names, or a selector such as site=moor"))
+		command.Strings(&opts.on, "on", "restrict limited keys to these `MACHINES`: names, or a selector such as site=moor"))
 }
 
 // checkLimits refuses limits that the team or the member cannot have.
@@ -49,7 +49,7 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	}
 	for _, key := range list.Keys() {
 		if key.Comment == opts.Name && !isLimited(key.Signer) {
-			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).WithSteps(remedy.Fix("give the limited key a name of its own"))
+			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).WithSteps(remedy.Fix("add the limited key under a separate name"))
 		}
 	}
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
@@ -89,14 +89,14 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	var names []string
 	for _, m := range chosen {
 		if m.Address == "" {
-			c.Notef("fleet: %s is left out, because the team lacks its address; repeat this command when it has joined", m.Label())
+			c.Notef("fleet: skipped %s, because the team does not have its encryption key; rerun this command after it joins", m.Label())
 		} else {
 			names = append(names, m.Label())
 		}
 	}
 	if !c.WantsJSON() {
-		c.Notef("--on chooses: %s", foldNames(names))
-		c.Notef("--on limits what the key can do, and hides nothing: it still sees all machines")
+		c.Notef("--on selects: %s", foldNames(names))
+		c.Notef("--on limits where the key can act, but the key still sees all machines")
 	}
 	return keys, nil
 }
@@ -125,7 +125,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
 		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.Name).
 			WithSteps(
-				remedy.Fix("repeat the command with --key and the fingerprint of one key"),
+				remedy.Fix("rerun the command with --key and the fingerprint of one key"),
 				remedy.Look("to list the keys", "team", "status"),
 			)
 	}

@@ -36,11 +36,11 @@ type Narrowing struct {
 func (n *Narrowing) Flags() command.Flags {
 	return command.Flags{
 		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
-		command.Strings(&n.scripts, "allow-script", "let the keys run only the script that `FILE` has now, without arguments; can be repeated"),
-		command.Bool(&n.files, "allow-files", "let the keys bring files to the scripts of --allow-script, with --file and --each"),
+		command.Strings(&n.scripts, "allow-script", "let the keys run only the current contents of the script `FILE`, without arguments; can be repeated"),
+		command.Bool(&n.files, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
 		command.Strings(&n.releases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
 		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
-		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate of the plane"),
+		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate for the plane"),
 	}
 }
 
@@ -48,8 +48,8 @@ func (n *Narrowing) Flags() command.Flags {
 func (n *Narrowing) TeamFlags() command.Flags {
 	return n.Flags().With(
 		command.Bool(&n.patches, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
-		command.Strings(&n.fetch, "allow-fetch", "let the keys fetch the regular files below `DIR`; can be repeated"),
-		command.Bool(&n.view, "view", "let the keys only read states, without output"),
+		command.Strings(&n.fetch, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
+		command.Bool(&n.view, "view", "let the keys read only state, not output"),
 	)
 }
 

@@ -53,13 +53,13 @@ func (o *CatchUp) Add(machine string) {
 }
 
 // CatchUpHelp explains CatchUp in the help of a command.
-const CatchUpHelp = `In a team with releases, fleet leaves an order for each release that a machine now lacks
+const CatchUpHelp = `In a team with releases, fleet queues an order for each release that a machine is now missing
 (fleet help release).`
 
 // Flags returns --no-releases and --with-each.
 func (o *CatchUp) Flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.Skip, "no-releases", "leave no orders for the releases that the machines lack"),
+		command.Bool(&o.Skip, "no-releases", "do not queue orders for missing releases"),
 		batchcmd.WithEachFlag(&o.WithEach),
 	}
 }
@@ -84,7 +84,7 @@ func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
 	}
 	failed := err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil })
 	if failed && !o.DryRun {
-		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
+		c.Notef("fleet: the machines may be missing releases; to try again, run: fleet release sync")
 	}
 }
 
@@ -175,7 +175,7 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 			what = "the removal of " + s.Release
 		}
 		if s.CheckOnly {
-			what = "the check of " + what
+			what = "the health check of " + what
 		}
 		switch {
 		case s.Error != nil && strings.Contains(s.Error.Message, s.Release+"="):
@@ -183,14 +183,14 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		case s.Error != nil:
 			noteError(c, "fleet: "+s.Release, *s.Error)
 		case len(s.Cancelled) > 0 && how.DryRun:
-			c.Notef("would cancel the waiting orders of %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
+			c.Notef("would cancel the waiting orders for %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
 		case len(s.Cancelled) > 0:
-			c.Notef("cancelled the waiting orders of %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
+			c.Notef("cancelled the waiting orders for %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
 		case len(s.Machines) == 0:
 		case how.DryRun:
-			c.Notef("would leave %s for %s", what, phrase.Names(s.Machines))
+			c.Notef("would queue %s for %s", what, phrase.Names(s.Machines))
 		default:
-			c.Notef("left %s for %s, until %s (batch %s)", what, phrase.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), phrase.Clean(s.Batch))
+			c.Notef("queued %s for %s, until %s (batch %s)", what, phrase.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), phrase.Clean(s.Batch))
 		}
 		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m planner.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
 		for len(missed) > 0 {
