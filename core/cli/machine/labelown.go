@@ -96,6 +96,6 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.Names(held))
 	}
 	if len(unaffected) > 0 {
-		c.Notef("fleet: the label does not change these waiting orders: %s; use fleet order cancel to cancel one", phrase.Names(unaffected))
+		c.Notef("fleet: the label does not affect these waiting orders: %s; use fleet order cancel to cancel one", phrase.Names(unaffected))
 	}
 }
