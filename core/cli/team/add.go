@@ -41,32 +41,35 @@ func addCommand(b installenv.Build) *command.Command {
 		Name:    "add",
 		Args:    "NAME",
 		Summary: "add a member or a key to the team (administrators only)",
-		Help: `Get the public key from the person, and not from the plane. With --invite, fleet does all that is
-needed at the machines, the depot and the plane, and has the exit code of fleet team sync. You must
-be an owner of the plane, as --admin makes the member. Send the person the file. Without --invite,
-machines accept the key after fleet team sync, and a new member cannot log in.
+		Help: `Get the public key directly from the user, not from the plane. With --invite, fleet updates the
+machines, the depot and the plane, and uses the exit codes of fleet team sync. This requires you
+to be an owner of the plane; --admin makes the new member one too. Send the invitation file to
+the user. Without --invite, machines accept the key after fleet team sync, but a new member
+cannot log in.
 
-A member can run anything on all machines. These flags limit the key:
+By default, a member can run anything on all machines. These flags limit the key:
 
   --allow         only this command, as in fleet help signers add
   --allow-script  only this script
-  --allow-fetch   only --fetch below DIR, but not from the agent's directory
-  --on            only on the machines that match now; it still sees all
-  --until         only before DATE, at the machines, the depot and the plane
+  --allow-fetch   only --fetch under DIR, excluding the agent's directory
+  --on            only on machines that match now; the key still sees all
+  --until         only before DATE, on the machines, the depot and the plane
   --view          no orders and no output
 
 With --allow-patches, a job can read the files of versions that others publish in its releases from
 now on, so that machines download only the difference. It never reads variables or --each files.
 
-A limited key logs in by itself. At the plane, it reads states, and submits and cancels its own
-orders. It cannot change the team.
+A limited key logs in automatically. At the plane, it can read state, and submit and cancel its
+own orders. It cannot change the team.
 
-For an existing member, the flags replace all rights of the key. With --keep-limits, they change
-only the limits that you give, and a new key gets the limits of the member's other keys. fleet prints
-the rights before and after. If they widen, it asks on a terminal, and warns in a script.
+For an existing member, the flags replace all of the key's permissions. With --keep-limits, they
+change only the limits that you specify, and a new key inherits the limits of the member's other
+keys. fleet prints the permissions before and after. If they would widen, it asks for
+confirmation on a terminal, and warns in a script.
 
---keep-limits, --admin, --admin=false, a new --invite and another --until need no --key. To change
-only one key with --keep-limits or --until, give its fingerprint in --key.`,
+You can omit --key when you use --keep-limits, --admin or --admin=false, create a new --invite,
+or change --until. To change a single key with --keep-limits or --until, pass its fingerprint to
+--key.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
