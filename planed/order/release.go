@@ -264,7 +264,7 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 	var delayed []*Entry
 	for i := range queue {
 		e := &queue[i]
-		isDelayed := e.Unhealthy || e.beforeItsTime(now)
+		isDelayed := e.Unhealthy || e.Outdated || e.beforeItsTime(now)
 		canStillRun := !e.Expired(now) && !e.Closed && !e.superseded()
 		if e.installsFirst() && isDelayed && canStillRun {
 			delayed = append(delayed, e)
@@ -274,7 +274,8 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 		e := &queue[i]
 		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
 			isEarlier := other.Terms.Release.Name != e.Terms.Release.Name && other.Terms.ReleaseSince < e.Terms.ReleaseSince
-			return isEarlier && canSwap(other, e) && (e.HeedsHealth() || other.beforeItsTime(now))
+			mustWait := e.HeedsHealth() || other.Outdated || other.beforeItsTime(now)
+			return isEarlier && canSwap(other, e) && mustWait
 		})
 	}
 }

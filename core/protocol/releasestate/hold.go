@@ -53,12 +53,20 @@ func (p Pending) missesWindow(labels map[string]string) bool {
 	return labels[WindowLabel] != p.Basis.WindowLabel && OverridesWindow(labels, p.Window)
 }
 
-// MatchingSelector returns Pending.Selector: the first of a version's selectors that the labels match, or "".
-func MatchingSelector(scopes []wire.ReleaseScope, labels map[string]string) string {
+// SelectorFor returns Pending.Selector: the first of a version's selectors that the labels match. If the version selects only
+// by label and none matches, the labels changed after signing, and the result holds the order. That does not apply to an
+// urgent order, which can be for a machine outside the selection.
+func SelectorFor(scopes []wire.ReleaseScope, labels map[string]string, isUrgent bool) string {
+	needsLabels := len(scopes) > 0 && !isUrgent
 	for _, scope := range scopes {
-		if matchesSelector(scope.Selector, labels) {
+		if scope.Selector == "" {
+			needsLabels = false
+		} else if matchesSelector(scope.Selector, labels) {
 			return scope.Selector
 		}
+	}
+	if needsLabels {
+		return scopes[0].Selector
 	}
 	return ""
 }

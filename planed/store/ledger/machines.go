@@ -245,6 +245,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		name := r.Name
 		installation := r.Installation
 		versions := r.Told.Releases
+		wasReplaced := isReplaced(r)
 		events, err := ch.Apply(r)
 		if err != nil {
 			return err
@@ -260,6 +261,9 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		}
 		t.PutMachine(r)
 		t.retireName(name, r)
+		if isReplaced(r) && !wasReplaced {
+			t.trackDepartures(versions, nil)
+		}
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)

@@ -195,7 +195,7 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 		return r.Name == o.Terms.Release.Name && r.Number == o.Terms.Release.Number
 	})
 	if o.Terms.Basis != nil && n.About != nil && n.About.Ring != nil {
-		o.Terms.Selector = releasestate.MatchingSelector(n.About.Ring.Scopes, n.rows[o.Machine].Labels)
+		o.Terms.Selector = releasestate.SelectorFor(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Terms.Basis.Urgent)
 	}
 	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/machine"
 )
 
 // VersionHealth lists the machines that have each version, by the result of its check. It is only an index. An older planed
@@ -109,6 +110,11 @@ func (b *book) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	return health.Holds(), err
 }
 
+func isReplaced(r *machine.Row) bool {
+	_, replaced := r.Labels[naming.ReplacedLabel]
+	return replaced
+}
+
 // hasWitness reports whether a machine in service has a version with this result of its check.
 func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 	agrees := func(has wire.MachineRelease) bool {
@@ -129,8 +135,7 @@ func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 		}
 		rows, err := t.Machines(ids)
 		for _, r := range rows {
-			_, replaced := r.Labels[naming.ReplacedLabel]
-			if r.Deleted == nil && !replaced && slices.ContainsFunc(r.Told.Releases, agrees) {
+			if r.Deleted == nil && !isReplaced(r) && slices.ContainsFunc(r.Told.Releases, agrees) {
 				return true, nil
 			}
 		}

@@ -8,8 +8,9 @@ import (
 )
 
 func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
-	r := newRollout(t, f, 5, wire.Pacing{})
+	r := newRollout(t, f, 6, wire.Pacing{})
 	frozen, moved, renamed, unselected, unexplained := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3], r.boxes[4]
+	early := r.boxes[5] // is relabeled before the orders arrive
 	edit := func(b *Box, change store.Change) {
 		change.By = Owner
 		change.At = r.now
@@ -22,7 +23,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 	}
 	label(moved, "customer", "a")
 	edit(renamed, store.Change{Rename: new("till-1")})
-	bases := map[*Box]*wire.OrderBasis{frozen: {}, moved: {EntryName: "customer=a"}, renamed: {EntryName: "till-1"}, unselected: {}}
+	bases := map[*Box]*wire.OrderBasis{frozen: {}, moved: {EntryName: "customer=a"}, renamed: {EntryName: "till-1"}, unselected: {}, early: {}}
 	mark := version("till", 2)
 	about := &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}
 	about.Ring = &wire.ReleaseRing{Scopes: []wire.ReleaseScope{{Selector: about.Selector}}}
@@ -34,6 +35,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 		o.Basis = bases[b]
 		sub.Orders = append(sub.Orders, o)
 	}
+	label(early, "role", "office")
 	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
 		t.Fatal(err)
 	}

@@ -67,7 +67,9 @@ func (o *CatchUp) Flags() command.Flags {
 // Leave saves the team's entries, and leaves the orders that the added machines lack. It writes only to standard
 // error. The command has done its own work, so a failure is only a warning.
 func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
-	if o.Skip || len(o.machines) == 0 || ctx.Err() != nil {
+	onlyWarns := o.Skip && o.FormerName != "" // a rename can drop a release at the next sync
+	skips := o.Skip && !onlyWarns
+	if skips || len(o.machines) == 0 || ctx.Err() != nil {
 		return
 	}
 	steps, err := o.sync(ctx, c, via)
@@ -134,6 +136,9 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 	if o.FormerName != "" {
 		b.NoteRename(o.machines, o.FormerName)
 		opts.FormerName = o.FormerName
+	}
+	if o.Skip {
+		return nil, nil
 	}
 	if o.ShowsPlan {
 		opts.Show = func(plan *planner.Preview) {
