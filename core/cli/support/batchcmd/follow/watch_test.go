@@ -296,7 +296,7 @@ func TestWatchGivesUpOnLinksThatLeadNowhere(t *testing.T) {
 				f.end(i, 0)
 			}
 		})
-		if r := f.watch(t.Context(), true); r.exit != 0 || r.took > 20*time.Second || strings.Count(r.errOut, "the output stays") != 1 {
+		if r := f.watch(t.Context(), true); r.exit != 0 || r.took > 20*time.Second || strings.Count(r.errOut, "the output remains") != 1 {
 			t.Errorf("exit %d after %v: %.300s", r.exit, r.took, r.errOut)
 		}
 	})
