@@ -97,7 +97,7 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 		"encrypted with age": func(s *wire.BatchSubmission) { s.Orders[1].Sealed = []byte("rm -rf /") },
 		"cannot wait":        func(s *wire.BatchSubmission) { s.Orders[1].Repair, s.Orders[1].Alone = true, true },
 		"not_before":         func(s *wire.BatchSubmission) { s.Orders[1].NotBefore = s.Orders[1].ExpiresAt },
-		"preceding round":    func(s *wire.BatchSubmission) { s.Round = 1 },
+		"does not follow":    func(s *wire.BatchSubmission) { s.Round = 1 },
 	} {
 		sub := w.batchFor("up", w.id, w.mine)
 		change(&sub)

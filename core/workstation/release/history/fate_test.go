@@ -14,13 +14,13 @@ func TestFateOfVersion(t *testing.T) { // R53
 		return strings.Join(words[:6], " ")
 	}
 	ask(t, "v1 good role=kiosk;v2 failed role=kiosk;v3 unproven ring=beta", question, map[string]row{
-		"a failure":                   want("till=v2 has failed; machines that come online"),
-		"without its batch":           want("till=v2 has failed; machines that come online", forgotten(2)),
+		"a failure":                   want("till=v2 has failed; machines that come"),
+		"without its batch":           want("till=v2 has failed; machines that come", forgotten(2)),
 		"after a success":             want("till=v2 has failed, but some machines", edit(2, func(v *history.Revision) { v.Batch.Counts.Succeeded = 1 })),
 		"a later version of its ring": want("till=v3 of member is newer than", selects(3, "role=kiosk")),
 		"a later one for all":         want("till=v3 of member is newer than", state(2, history.Good), state(3, history.Good), selects(3, "")),
 		"no fallback":                 want("till=v2 has failed, and an earlier", state(1, history.Undecided), state(3, history.Good)),
-		"another ring is undecided":   want("till=v2 has failed; machines that come online", state(3, history.Undecided), selects(3, "role!=kiosk")),
+		"another ring is undecided":   want("till=v2 has failed; machines that come", state(3, history.Undecided), selects(3, "role!=kiosk")),
 		"which a job cannot tell":     want("till=v2 has failed, and an earlier", state(3, history.Undecided), selects(3, "role!=kiosk"), damaged(2)),
 	})
 }

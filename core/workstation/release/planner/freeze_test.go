@@ -65,7 +65,7 @@ func TestWindowHolds(t *testing.T) { // R53
 	stories{
 		"a version waits":                    {"publish v2 a", "a v2 sun"},
 		"a repair does not":                  {"again a --window=any", "a v1"},
-		"--window names the machine":         {"publish v2 a b --window=any", "--window overrides fleet.window of a; a v2; b v2"},
+		"--window names the machine":         {"publish v2 a b --window=any", "--window overrides fleet.window on a; a v2; b v2"},
 		"the same window":                    {"publish v2 a --window=sun", "a v2 sun"},
 		"the override outlasts a sync":       {"publish v2 a --window=any; sync a", ""},
 		"and the label":                      {"publish v2 a; install; back --window=sat; label a fleet.window-; sync", ""},
