@@ -96,16 +96,16 @@ func TestMalformedAdmissionIsRefused(t *testing.T) {
 	file, _ := newAdmission(t)
 	good := string(must(file.Encode()))
 	for words, text := range map[string]string{
-		"cut short":    good[:len(good)/2],
-		"not a file":   strings.Replace(good, schemaAdmission, wire.SchemaCredential, 1),
-		"longer than":  good + strings.Repeat(" ", MaxAdmission),
-		`"machine"`:    strings.Replace(good, file.Machine, "../m", 1),
-		`"name"`:       strings.Replace(good, `"box"`, `"a\u001bb"`, 1),
-		`"plane"`:      strings.Replace(good, "https:", "http:", 1),
-		`"gate"`:       strings.Replace(good, `"gate":null`, `"gate":{}`, 1),
-		`"credential"`: strings.Replace(good, "fm_", "fm_ ", 1),
-		`"secret"`:     strings.Replace(good, file.Secret.Reveal(), "", 1),
-		`"recipient"`:  strings.Replace(good, file.Recipient, "age1", 1),
+		"truncated":      good[:len(good)/2],
+		"not created by": strings.Replace(good, schemaAdmission, wire.SchemaCredential, 1),
+		"longer than":    good + strings.Repeat(" ", MaxAdmission),
+		`"machine"`:      strings.Replace(good, file.Machine, "../m", 1),
+		`"name"`:         strings.Replace(good, `"box"`, `"a\u001bb"`, 1),
+		`"plane"`:        strings.Replace(good, "https:", "http:", 1),
+		`"gate"`:         strings.Replace(good, `"gate":null`, `"gate":{}`, 1),
+		`"credential"`:   strings.Replace(good, "fm_", "fm_ ", 1),
+		`"secret"`:       strings.Replace(good, file.Secret.Reveal(), "", 1),
+		`"recipient"`:    strings.Replace(good, file.Recipient, "age1", 1),
 	} {
 		_, err := ParseAdmission([]byte(text))
 		if err == nil || !strings.Contains(err.Error(), words) {
