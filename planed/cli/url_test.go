@@ -83,7 +83,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		"plain http":        {begins(t, key, wire.NamespaceMaterial, p.moves(2, "http://127.0.0.1:1")), wire.CodeBadRequest, "https"},
 		"other spelling":    {begins(t, key, wire.NamespaceMaterial, spelled), wire.CodeBadRequest, "lower case"},
 		"the same URL":      {begins(t, key, wire.NamespaceMaterial, p.moves(2, p.url)), wire.CodeConflict, "already"},
-		"about the roots":   {begins(t, key, wire.NamespaceMaterial, roots), wire.CodeBadRequest, "for the trust material"},
+		"about the roots":   {begins(t, key, wire.NamespaceMaterial, roots), wire.CodeBadRequest, "for the trust setting"},
 		"cut":               {cut, wire.CodeBadRequest, "not a valid statement"},
 		"a drill":           {wire.RotationRequest{Action: wire.RotationStart, Drill: true}, wire.CodeBadRequest, "cannot be rotated in a drill"},
 	} {
