@@ -38,7 +38,7 @@ func TestAuditLogOfDamagedStoreIsSavedAndReplayed(t *testing.T) {
 	run(1, "up to the end of the log:\n        planed audit export --data "+p.dir, "check")
 	run(1, "fleet.plane-check/v1", "check", "--json")
 	run(0, "wrote the audit entries 1 to", "audit", "export", log)
-	run(fault.Refused, short+" is damaged: it has only", "restore", short, "--replay-audit", log)
+	run(fault.Refused, short+" is damaged: it contains only", "restore", short, "--replay-audit", log)
 	if now, _ := os.ReadFile(db); !bytes.Equal(now, whole) {
 		t.Error("the damaged store was changed")
 	}

@@ -84,7 +84,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 func explainKeyBackup(s Session) {
 	at := s.Plane.Team().Settings.Depot
 	s.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
-	s.Notef("Keep a copy of your private key file and of this command, which sets up a new workstation:")
+	s.Notef("Save your private key file and this command, which sets up a new workstation:")
 	s.Notef("  %s", printable.Shell("fleet", "team", "recover", at.URL, "--pin", at.Pin))
 }
 
