@@ -78,7 +78,7 @@ func TestAdmitRefusesBadInput(t *testing.T) {
 	p.fleet(2, "given twice", "admit", "a", "b", "a", "--out", p.home)
 	p.fleet(2, "k2 is given twice", "admit", "k[1-3]", "k2", "--out", p.home)
 	p.fleet(2, "missing closing bracket", "admit", "k[1-3", "--out", p.home)
-	p.fleet(2, "at most", "admit", "k[1-50000]", "--out", p.home)
+	p.fleet(2, "more than 10000", "admit", "k[1-50000]", "--out", p.home)
 	p.fleet(2, "90 days", "admit", "box", "--expires", "2400h", "--out", p.home)
 	p.fleet(2, "KEY=VALUE", "admit", "box", "--label", "web", "--out", p.home)
 	p.fleet(2, "not a directory", "admit", "box", "--out", filepath.Join(p.home, "old.admission"))
