@@ -34,7 +34,7 @@ func TestRenamedMachineClaimsVersionOfFormerName(t *testing.T) { // R53
 		w.exits(0, dana, "fleet rename "+m.name+" clinic", "a sync by an older fleet")
 		w.wake(m)
 		w.requireTide(m, next, "")
-		w.requireNoOrders(0, dana, "fleet release sync", "no machine lacks an order")
+		w.requireNoOrders(0, dana, "fleet release sync", "no machines need an order")
 		w.exits(0, dana, "fleet rename clinic "+m.name)
 	})
 }

@@ -24,7 +24,7 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 		"behind": {func(m *wire.Machine) {
 			m.Presence, m.Credential.BehindAt = wire.Absent, &wire.Time{Time: m.LastCheck.Add(time.Minute)}
 		}, wire.StatusRequested, wire.CodeBehind, []string{"outdated", "reinstall it"}},
-		"full and silent since": {func(m *wire.Machine) { full(m); m.Presence = wire.Absent }, wire.StatusRequested, "not_yet", []string{"absent", "when it is back"}},
+		"full and silent since": {func(m *wire.Machine) { full(m); m.Presence = wire.Absent }, wire.StatusRequested, "not_yet", []string{"absent", "when it returns"}},
 		"stopped": {func(m *wire.Machine) {
 			m.Presence, m.Lifecycle.State = wire.Absent, wire.LifecycleStopped
 		}, wire.StatusRequested, "not_yet", []string{"stopped", "fleet start web-1"}},

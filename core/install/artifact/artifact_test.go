@@ -106,13 +106,13 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 		t.Fatal(trusted)
 	}
 	for name, spoil := range map[string]func(base string) error{
-		"":               func(string) error { return nil },
-		"not signed":     func(b string) error { return os.Remove(b + ".json.sig") },
-		"not trusted":    func(b string) error { _, err := sample(filepath.Dir(b)).Write(key(t)); return err },
-		"does not match": func(b string) error { return appendTo(b+".json", "\n") },
-		"not the one":    func(b string) error { return appendTo(b+".tar.gz", "x") },
-		"malformed":      func(b string) error { return os.WriteFile(b+".json.sig", []byte("x"), 0o600) },
-		"no such file":   func(b string) error { return os.Remove(b + ".tar.gz") },
+		"":                       func(string) error { return nil },
+		"not signed":             func(b string) error { return os.Remove(b + ".json.sig") },
+		"not trusted":            func(b string) error { _, err := sample(filepath.Dir(b)).Write(key(t)); return err },
+		"does not match":         func(b string) error { return appendTo(b+".json", "\n") },
+		"archive does not match": func(b string) error { return appendTo(b+".tar.gz", "x") },
+		"malformed":              func(b string) error { return os.WriteFile(b+".json.sig", []byte("x"), 0o600) },
+		"no such file":           func(b string) error { return os.Remove(b + ".tar.gz") },
 	} {
 		dir := t.TempDir()
 		if _, err := sample(dir).Write(k); err != nil {

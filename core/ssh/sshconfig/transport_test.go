@@ -62,9 +62,9 @@ func TestChainChoosesTransport(t *testing.T) {
 func TestMalformedTransportFlagsAreRefused(t *testing.T) {
 	for want, flags := range map[string]Flags{
 		"needs --transport":    {TransportOptions: []string{"k=v"}},
-		"not a transport name": {Transport: "../x"},
+		"invalid transport name": {Transport: "../x"},
 		"takes KEY=VALUE":      {Transport: "acme", TransportOptions: []string{"k"}},
-		"not the key":          {Transport: "acme", TransportOptions: []string{"a b=v"}},
+		"invalid transport option key":          {Transport: "acme", TransportOptions: []string{"a b=v"}},
 		"control characters":   {Transport: "acme", TransportOptions: []string{"k=\x1b[2J"}},
 	} {
 		if _, err := chainWithRules(t, "box", flags); err == nil || !strings.Contains(err.Error(), want) {
