@@ -15,17 +15,17 @@ var managerName = regexp.MustCompile(`^"(systemd|launchd|openrc|runit|systemctl|
 
 // mayNameManager lists the files outside of plugins that know a service manager, and why. None of them starts an agent.
 var mayNameManager = map[string]string{
-	"agentd/agent/groups.go":                "systemd delegates a cgroup, and renews the groups of a system service",
-	"agentd/cli/enroll.go":                  "only systemd's user manager keeps /run/user",
-	"agentd/cli/otherhost.go":               "systemd would restart the agent of another host",
-	"agentd/proberunner/proberunner.go":     "old service records lack their needs",
-	"agentd/hostshutdown/boot.go":           "asks whether the machine boots, and whether it has made a soft reboot",
-	"agentd/hostshutdown/reboot.go":         "reboots in spite of an inhibitor",
-	"agentd/hostshutdown/hostshutdown.go":   "asks whether the machine shuts down",
-	"core/cli/clitest/samples.go":           "sample data",
-	"core/install/osservice/name.go":        "finds the units of older versions",
-	"core/plugin/localhost/localhost.go":    "names process 1",
-	"planed/setup/host.go":                  "starts the units of the package fleet-plane, which exist only for systemd",
+	"agentd/agent/groups.go":              "systemd delegates a cgroup, and renews the groups of a system service",
+	"agentd/cli/enroll.go":                "only systemd's user manager keeps /run/user",
+	"agentd/cli/otherhost.go":             "systemd would restart the agent of another host",
+	"agentd/proberunner/proberunner.go":   "old service records lack their needs",
+	"agentd/hostshutdown/boot.go":         "asks whether the machine boots, and whether it has made a soft reboot",
+	"agentd/hostshutdown/reboot.go":       "reboots in spite of an inhibitor",
+	"agentd/hostshutdown/hostshutdown.go": "asks whether the machine shuts down",
+	"core/cli/clitest/samples.go":         "sample data",
+	"core/install/osservice/name.go":      "finds the units of older versions",
+	"core/plugin/localhost/localhost.go":  "names process 1",
+	"planed/setup/host.go":                "starts the units of the package fleet-plane, which exist only for systemd",
 }
 
 // TestOnlyPluginsNameServiceManagers keeps out code that works with fleet's service managers and not with a vendor's.

@@ -61,11 +61,11 @@ func TestChainChoosesTransport(t *testing.T) {
 
 func TestMalformedTransportFlagsAreRefused(t *testing.T) {
 	for want, flags := range map[string]Flags{
-		"needs --transport":    {TransportOptions: []string{"k=v"}},
-		"invalid transport name": {Transport: "../x"},
-		"takes KEY=VALUE":      {Transport: "acme", TransportOptions: []string{"k"}},
-		"invalid transport option key":          {Transport: "acme", TransportOptions: []string{"a b=v"}},
-		"control characters":   {Transport: "acme", TransportOptions: []string{"k=\x1b[2J"}},
+		"needs --transport":            {TransportOptions: []string{"k=v"}},
+		"invalid transport name":       {Transport: "../x"},
+		"takes KEY=VALUE":              {Transport: "acme", TransportOptions: []string{"k"}},
+		"invalid transport option key": {Transport: "acme", TransportOptions: []string{"a b=v"}},
+		"control characters":           {Transport: "acme", TransportOptions: []string{"k=\x1b[2J"}},
 	} {
 		if _, err := chainWithRules(t, "box", flags); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q", flags, err, want)
