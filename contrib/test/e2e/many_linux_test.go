@@ -241,7 +241,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			t.Errorf("want exit 255, because box has no SSH destination, got %s", r)
 		}
 		w.must("fleet", "rename", "box", "box-2")
-		w.must("fleet", "exec", "box", "--", "true")
+		w.fails(255, "was deleted or renamed", "exec", "box", "--", "true") // a retired name is never a prefix
+		w.must("fleet", "exec", "bo", "--", "true")
 		r = w.fails(3, "", "uninstall", "--all", "--yes", "--jsonl")
 		if m := parseMany(t, r.out); m.sum.OK != 1 || m.results["box-2"].Error.Code != "no_destination" || m.results["box-2"].Exit != 5 {
 			t.Errorf("want one success, and one failure without an SSH destination, got %s", r)

@@ -258,7 +258,7 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 	w.fails(255, "only a signer with full access", asColleague...)
 
 	w.joinWithoutSSH(h, "erin", "closed", "--meetings", "off")
-	r := w.fails(3, "turned off relayed connections", "exec", "--all", "--via-depot", "--", "id", "-un")
+	r := w.fails(3, "owner turned off relayed", "exec", "--all", "--via-depot", "--", "id", "-un")
 	if !strings.Contains(r.out, "kiosk: dana") {
 		t.Errorf("want the output of the other machine: %s", r)
 	}
