@@ -76,7 +76,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 			return err
 		}
 		if !reflect.DeepEqual(a, b) {
-			return errors.New("Render returned different files for the same facts and spec")
+			return errors.New("two calls of Render returned different files for the same facts and spec")
 		}
 		return renderedWell(a, env.Spec)
 	})
@@ -117,7 +117,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	s.check("an unreachable machine has an unknown status", func(ctx context.Context) error {
 		st, err := m.Status(ctx, unreachable{env.Facts}, env.Spec)
 		if err == nil && st.State != sdk.StateUnknown {
-			return fmt.Errorf("Status returned state %q for an unreachable machine", st.State)
+			return fmt.Errorf("the Status method returned state %q for an unreachable machine", st.State)
 		}
 		return nil
 	})
@@ -287,7 +287,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		}
 		st, err := is(ctx, sdk.StateRunning)
 		if err == nil && st.PID != pid {
-			return fmt.Errorf("Start restarted a running service (process ID changed from %d to %d)", pid, st.PID)
+			return fmt.Errorf("the Start method restarted a running service (process ID changed from %d to %d)", pid, st.PID)
 		}
 		return err
 	})
