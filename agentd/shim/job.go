@@ -211,7 +211,7 @@ func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 			j.exit = &exit
 		}
 	})
-	if j.exit != nil && j.cause == "" && (j.leavesNothing || j.unfinished != nil && j.unfinished()) {
+	if j.exit != nil && j.cause == "" && (j.leavesNothing || (j.unfinished != nil && j.unfinished())) {
 		j.cause = abandoned
 	}
 	now := progress{cause: j.cause}

@@ -64,7 +64,7 @@ func (p *pumps) run(i int) {
 	for p.startWaiting(i) {
 		framed, err := b.read(f, false)
 		p.stopWaiting(i)
-		if !take(framed) || err != nil && !os.IsTimeout(err) {
+		if !take(framed) || (err != nil && !os.IsTimeout(err)) {
 			return
 		}
 		if len(framed) == slotSize && len(b.data) == 1 { // the command probably has much more output

@@ -138,7 +138,7 @@ func permanentError(err error) error {
 		return fault.New(fault.Failure, wire.CodeBadRequest, "%w", err)
 	}
 	var f *fault.Error
-	if errors.As(err, &f) && f.Exit != fault.Unreachable || agentclient.LoginRefused(err) {
+	if (errors.As(err, &f) && f.Exit != fault.Unreachable) || agentclient.LoginRefused(err) {
 		return err
 	}
 	return nil

@@ -31,7 +31,7 @@ func parseForward(word string) (forwardSpec, error) {
 	}
 	isTarget := func(t string) bool {
 		n, ok := number(t)
-		return t == agentTarget || strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/") || ok && n != 0
+		return t == agentTarget || strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/") || (ok && n != 0)
 	}
 	if isTarget(rest) {
 		n, ok := number(rest)

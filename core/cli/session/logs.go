@@ -191,7 +191,7 @@ func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m
 	fetch := func(ctx context.Context) (wire.Machine, error) {
 		m, err := plane.Machine(ctx, one.ID)
 		pending := m.Requests.Logs
-		if err != nil || pending != nil && pending.Equal(asked.Time) {
+		if err != nil || (pending != nil && pending.Equal(asked.Time)) {
 			return m, err
 		}
 		log, err = plane.Log(ctx, one.ID)

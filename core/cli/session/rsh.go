@@ -161,7 +161,7 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 	if !req.Shell { // rely on $SHELL, which even old agents set to the login shell
 		req.Argv = []string{"/bin/sh", "-c", loginShellScript, "sh", strings.Join(c.Rest, " ")}
 	}
-	wantsTerminal := opts.terminal || req.Shell && command.IsTerminal(c.Stdin)
+	wantsTerminal := opts.terminal || (req.Shell && command.IsTerminal(c.Stdin))
 	if wantsTerminal && req.Stdin && !opts.noTerminal {
 		req.PTY = &wire.PTY{Term: c.Getenv("TERM")}
 	}

@@ -139,7 +139,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 // updatePlane gives a member who can log in already the role and the limits of the list.
 func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
-	if !p.Team().Mode().IsUpgraded() || opts.invite != "" && !demote { // the invitation does the rest
+	if !p.Team().Mode().IsUpgraded() || (opts.invite != "" && !demote) { // the invitation does the rest
 		return nil
 	}
 	_, client, err := c.Factory.Connect()

@@ -332,7 +332,7 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
 	// Test the connection before a potentially slow request. Also test it if this is the client's first request and
 	// is not safe to repeat, because such a request cannot be retried if the connection turns out to be broken.
-	if patience(in) > callTimeout || !repeatable(method, in) && !c.answered.Load() {
+	if patience(in) > callTimeout || (!repeatable(method, in) && !c.answered.Load()) {
 		if _, err := c.Identity(ctx); err != nil {
 			return err
 		}

@@ -72,7 +72,7 @@ func (r *replay) add(out []byte, b byte) []byte {
 			r.partial = append(r.partial, b)
 		}
 		introducer := len(r.partial) == 2 && strings.IndexByte("[]P_^X", b) >= 0
-		if inString || introducer || b < '0' || r.partial[1] == '[' && b < '@' {
+		if inString || introducer || b < '0' || (r.partial[1] == '[' && b < '@') {
 			break
 		}
 		if len(r.partial) < maxSequence && b <= '~' {

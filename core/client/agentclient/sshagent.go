@@ -93,7 +93,7 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 // or cannot be delivered, it returns a failure message.
 func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	refusal := []byte(wire.SSHAgentFailure)
-	if kind := request[4]; kind != sshAgentList && kind != sshAgentSign || signsForFleet(request) {
+	if kind := request[4]; (kind != sshAgentList && kind != sshAgentSign) || signsForFleet(request) {
 		return refusal
 	}
 	ctx, cancel := context.WithTimeout(ctx, sshAgentTimeout)

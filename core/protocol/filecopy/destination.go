@@ -140,7 +140,7 @@ func openDirectory(t Files, at string) (*os.File, error) {
 func target(t Files, at string) (string, error) {
 	for range 40 { // Linux follows at most 40 symbolic links
 		st, err := t.Lstat(strings.TrimRight(at, "/"))
-		if errors.Is(err, fs.ErrNotExist) || err == nil && st.Mode()&fs.ModeSymlink == 0 {
+		if errors.Is(err, fs.ErrNotExist) || (err == nil && st.Mode()&fs.ModeSymlink == 0) {
 			return at, nil
 		}
 		if err != nil {

@@ -146,7 +146,7 @@ func (f *inFile) reopen() bool {
 	}
 	st, err = statFile(file)
 	if err != nil || kindOf(st) != unix.S_IFREG || st.Nlink != 1 || int(st.Uid) != os.Geteuid() || permOf(st) != 0o600 ||
-		st.Size > f.size && file.Truncate(f.size) != nil ||
+		(st.Size > f.size && file.Truncate(f.size) != nil) ||
 		filelock.Try(file) != nil {
 		file.Close()
 		return false
@@ -158,7 +158,7 @@ func (f *inFile) reopen() bool {
 // leave closes an unfinished file. It deletes the temporary file unless a retry could usefully resume from it.
 func (f *inFile) leave() {
 	f.file.Close()
-	if f.inPlace || f.stays && !f.dropped && (f.written >= worthKeeping || f.there*BlockSize >= worthKeeping) {
+	if f.inPlace || (f.stays && !f.dropped && (f.written >= worthKeeping || f.there*BlockSize >= worthKeeping)) {
 		return
 	}
 	removeAt(f.dir.fd, f.tmp)
@@ -240,7 +240,7 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 	defer r.mu.Unlock()
 	f := r.files[id]
 	// Ignore blocks of a failed file. The sender may not have heard of the failure yet.
-	if r.fatal != nil || f == nil && id <= r.lastFile || f != nil && (f.bad != nil || f.dropped) {
+	if r.fatal != nil || (f == nil && id <= r.lastFile) || (f != nil && (f.bad != nil || f.dropped)) {
 		return j, nil
 	}
 	if f == nil || index >= f.count || len(data) != f.length(index) {

@@ -194,7 +194,7 @@ func (o *outFile) describe(st *unix.Stat_t) error {
 		return nil
 	}
 	content, err := readGenerated(o.file, o.path)
-	if err != nil || st.Size > 0 && int64(len(content)) == st.Size { // the size is true, and the file may be one hole
+	if err != nil || (st.Size > 0 && int64(len(content)) == st.Size) { // the size is true, and the file may be one hole
 		return err
 	}
 	o.generated = bytes.NewReader(content)

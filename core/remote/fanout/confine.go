@@ -58,7 +58,7 @@ func splitEnding(line []byte) (text []byte, ending string) {
 func indexOfControl(text []byte) int {
 	for i, c := range text {
 		isC1 := c == 0xc2 && i+1 < len(text) && text[i+1] >= 0x80 && text[i+1] <= 0x9f
-		if c == '\b' || c >= '\v' && c <= 0x0e || c == 0x1b || isC1 {
+		if c == '\b' || (c >= '\v' && c <= 0x0e) || c == 0x1b || isC1 {
 			return i
 		}
 	}

@@ -53,7 +53,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 	}
 	sel := &Selection{Pace: pace, Spec: s, many: true, strict: c.Strict}
 	call := *c
-	call.JSONLines = c.JSONLines || !c.JSON && !command.IsTerminal(c.Stdout)
+	call.JSONLines = c.JSONLines || (!c.JSON && !command.IsTerminal(c.Stdout))
 	return sel.Each(ctx, factory.CallOf(&call), machines, do, nil)
 }
 

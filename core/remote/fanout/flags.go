@@ -36,7 +36,7 @@ func (p *Pace) resolve(machines int) {
 }
 
 func (p Pace) check(cheap bool) error {
-	if !cheap && cmp.Or(p.ParallelShare.N, p.Parallel) < 1 || p.MaxFailed < 0 {
+	if (!cheap && cmp.Or(p.ParallelShare.N, p.Parallel) < 1) || p.MaxFailed < 0 {
 		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
 	}
 	return nil

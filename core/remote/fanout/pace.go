@@ -76,5 +76,5 @@ func (p *pacer) hasPlace() bool {
 
 // stopped reports whether a canary has failed, or too many machines.
 func (p *pacer) stopped() bool {
-	return p.canaryFailed || p.MaxFailed > 0 && p.failed >= p.MaxFailed
+	return p.canaryFailed || (p.MaxFailed > 0 && p.failed >= p.MaxFailed)
 }

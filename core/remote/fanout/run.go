@@ -119,7 +119,7 @@ func (r *run) notBegun(i int) { r.report.Add(i, r.sel.resultOf(Outcome{}, r.errN
 // errNotBegun means that the command did not start on a machine, or was cancelled there.
 func (r *run) errNotBegun() error {
 	why := "interrupted"
-	if failures := r.report.Counts().Failed; failures > 0 && (r.sel.Canary > 0 || r.sel.MaxFailed > 0 && failures >= r.sel.MaxFailed) {
+	if failures := r.report.Counts().Failed; failures > 0 && (r.sel.Canary > 0 || (r.sel.MaxFailed > 0 && failures >= r.sel.MaxFailed)) {
 		why = fmt.Sprintf("%d machines failed", failures)
 	}
 	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", why)

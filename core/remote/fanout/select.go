@@ -120,7 +120,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	c.Bind(s.flags(&o))
 	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
 	sel.filter.Except = ""
-	sel.all = sel.all || s.AllByDefault && !sel.bySelector() && len(args) == 0
+	sel.all = sel.all || (s.AllByDefault && !sel.bySelector() && len(args) == 0)
 	if sel.words, err = ParseWords(args); err != nil {
 		return nil, err
 	}

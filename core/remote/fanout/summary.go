@@ -105,7 +105,7 @@ func (r *Report) Left() Left {
 			left.NotBegun = append(left.NotBegun, label)
 		default:
 			left.Failed = append(left.Failed, label)
-			left.Unlinked = left.Unlinked || row.result.Error != nil && row.result.Error.Code == codeNoDestination
+			left.Unlinked = left.Unlinked || (row.result.Error != nil && row.result.Error.Code == codeNoDestination)
 		}
 	}
 	return left

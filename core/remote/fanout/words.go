@@ -22,7 +22,7 @@ const maxInput = 16 << 20
 
 // IsSet reports whether an argument can stand for several machines.
 func IsSet(word string) bool {
-	return word == fromInput || nameset.IsSet(word) && !strings.Contains(word, "=")
+	return word == fromInput || (nameset.IsSet(word) && !strings.Contains(word, "="))
 }
 
 // NamesOne reports whether the arguments name one machine, nothing else selects machines, and the result is not a list.
@@ -113,7 +113,7 @@ func (w Words) OnlyPatterns() bool { return len(w.Typed)+len(w.Exact) == 0 && !w
 
 // checkInputIsFree returns an error if a flag reads standard input too.
 func checkInputIsFree(c *command.Call) error {
-	reads := func(f command.TypedFlag) bool { return f.Value == "-" || f.Name == "i" && !f.Valued }
+	reads := func(f command.TypedFlag) bool { return f.Value == "-" || (f.Name == "i" && !f.Valued) }
 	if slices.ContainsFunc(c.Typed(), reads) {
 		return fault.Usagef("cannot read both the machine list and a flag's value from standard input")
 	}

@@ -178,7 +178,7 @@ func (m *meeter) meet(ctx context.Context, c *factory.Call, machine lookup.Machi
 		}
 		m.unusedMu.Unlock()
 		// The machine ends a meeting that has waited too long for its turn in a list.
-		if err == nil || tries == 0 || !isEnded(err) || own && !errors.Is(err, errUnused) {
+		if err == nil || tries == 0 || !isEnded(err) || (own && !errors.Is(err, errUnused)) {
 			return t, err
 		}
 	}
@@ -351,7 +351,7 @@ func (m *meeter) openLink(ctx context.Context, c *factory.Call, machine lookup.M
 // does not let the person in.
 func suggestViaDepot(c *factory.Call, err error) error {
 	f := fault.Of(err)
-	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed {
+	if f == nil || (f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed) {
 		return err
 	}
 	if p, unknown := c.Factory.Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
