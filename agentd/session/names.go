@@ -53,7 +53,7 @@ func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts) {
 		case s.WaitingS > 0 && s.WaitingS < waitsAfter.Seconds():
 		case s.Alert != "":
 			counts.Waiting++
-		case s.Unread && s.CutOff != wire.OrderKilled: // whoever kills a session knows that it has ended
+		case s.Unread && s.CutOff != wire.OrderKilled: // a killed session is no news to its user
 			counts.Unread++
 		}
 		seen[key] = true

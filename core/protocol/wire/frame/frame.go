@@ -159,7 +159,7 @@ type AttachRequest struct {
 	Confirms bool `json:"confirms,omitempty"`
 	// Transcript asks for the text that the old output has left on a terminal, in place of that output. It needs Tail.
 	Transcript bool `json:"transcript,omitempty"`
-	// Text asks for the transcript as plain text, also if the session has no terminal. It needs Tail.
+	// Text asks for the transcript as plain text, even if the session has no terminal. It needs Tail.
 	Text bool `json:"text,omitempty"`
 }
 
