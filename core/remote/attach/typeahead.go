@@ -20,11 +20,12 @@ func guardKeys(c *command.Call, announce func(text string)) *agentclient.Keyboar
 // drain reads the input that waits in a terminal, and reports whether there was any.
 func drain(fd int) (found bool) {
 	const maxReads = 1024 // a paste may never end
+	const perSet = 1024   // descriptors
 	buf := make([]byte, os.Getpagesize())
+	readable := make([]unix.FdSet, fd/perSet+1) // the kernel reads these as one bitmap
 	for range maxReads {
-		var readable unix.FdSet
-		readable.Set(fd)
-		ready, err := unix.Select(fd+1, &readable, nil, nil, &unix.Timeval{}) // on macOS, poll does not work on terminals
+		readable[fd/perSet].Set(fd % perSet)
+		ready, err := unix.Select(fd+1, &readable[0], nil, nil, &unix.Timeval{}) // on macOS, poll does not work on terminals
 		if err == unix.EINTR {
 			continue
 		}
