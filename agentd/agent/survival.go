@@ -16,6 +16,12 @@ import (
 
 // This file keeps users from relying on an agent that will not survive a logout or a reboot.
 
+// These are sdk.NeedLinger and sdk.NeedLogin; agentd does not link the SDK.
+const (
+	needLinger = "linger"
+	needLogin  = "login"
+)
+
 // reprobeWithin limits how long a session waits for the probes on a machine that seems to stop at logout.
 const reprobeWithin = 5 * time.Second
 
@@ -41,7 +47,6 @@ func (a *Agent) logoutBlocker() *wire.Blocker {
 
 // mayLackLingering is a cheap test that spares other machines the wait for the first run of the probes.
 func (a *Agent) mayLackLingering() bool {
-	const needLinger = "linger" // sdk.NeedLinger; agentd does not link the SDK
 	_, probed := a.probes.Blockers()
 	if probed || a.record.Scope != agentpath.User || !slices.Contains(a.record.Needs, needLinger) {
 		return false
@@ -67,16 +72,18 @@ func (a *Agent) recordUnattendedStart() {
 	}
 }
 
-// rebootStrands reports whether the agent would stay down after a reboot. The probes do not know every way to start it,
-// such as rc.local, so an unattended start in this boot overrules their warning.
+// rebootStrands reports whether the agent would stay down after a reboot.
 func (a *Agent) rebootStrands() bool {
 	blockers, _ := a.probes.Blockers()
-	if wire.FindBlocker(blockers, wire.CodeLingerDisabled) != nil { // only a login can have started the agent
-		return true
-	}
-	if wire.FindBlocker(blockers, wire.CodeNotAtBoot) == nil {
-		return false
-	}
 	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), 256)
-	return err != nil || string(boot) != hostshutdown.BootID()
+	return staysDown(blockers, a.record.Needs, err == nil && string(boot) == hostshutdown.BootID())
+}
+
+// staysDown decides rebootStrands. The probes do not know every way to start the agent, such as rc.local, so an
+// unattended start in this boot overrules their warning.
+func staysDown(blockers []wire.Blocker, needs []string, startedUnattended bool) bool {
+	has := func(code string) bool { return wire.FindBlocker(blockers, code) != nil }
+	// KillUserProcesses also causes login_bound_service, but it spares an agent that starts at boot.
+	onlyLoginStarts := has(wire.CodeLingerDisabled) || (has(wire.CodeLoginBound) && slices.Contains(needs, needLogin))
+	return onlyLoginStarts || (has(wire.CodeNotAtBoot) && !startedUnattended)
 }
