@@ -1,11 +1,10 @@
 package session
 
 import (
-	"cmp"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -144,9 +143,9 @@ func surplus(all []endedSession, free int64) (doomed []endedSession) {
 	if len(all) == 0 {
 		return nil
 	}
-	slices.SortFunc(all, func(a, b endedSession) int { return cmp.Compare(a.age, b.age) })
+	sort.Slice(all, func(i, j int) bool { return all[i].age < all[j].age })
 	newest := all[0].id
-	slices.SortStableFunc(all, func(a, b endedSession) int { return cmp.Compare(a.rank, b.rank) })
+	sort.SliceStable(all, func(i, j int) bool { return all[i].rank < all[j].rank })
 	var taken, onDisk, inReserve int64
 	for _, e := range all {
 		taken += e.size

@@ -24,7 +24,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"strings"
+	"sort"
 
 	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/agentd/statebackup"
@@ -146,7 +146,8 @@ func Unreadable(data string) (names []string) {
 
 // Report returns what the machine tells the plane about these signers.
 func Report(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds) {
-	keys = slices.SortedFunc(slices.Values(keys), func(a, b wire.Signer) int { return strings.Compare(a.Fingerprint, b.Fingerprint) })
+	keys = slices.Clone(keys)
+	sort.Slice(keys, func(i, j int) bool { return keys[i].Fingerprint < keys[j].Fingerprint })
 	kinds = &wire.SignerKinds{Incomplete: len(keys) > wire.MaxReportedSigners}
 	for _, s := range keys[:min(len(keys), wire.MaxReportedSigners)] {
 		fingerprints = append(fingerprints, s.Fingerprint)

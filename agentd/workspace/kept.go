@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -126,7 +127,7 @@ func (m *Manager) keptRecords() []wire.KeptWorkspace {
 			all = append(all, *kept)
 		}
 	}
-	slices.SortFunc(all, func(a, b wire.KeptWorkspace) int { return a.Until.Compare(b.Until.Time) })
+	sort.Slice(all, func(i, j int) bool { return all[i].Until.Before(all[j].Until.Time) })
 	return all
 }
 
