@@ -328,7 +328,11 @@ func (p *Peer) passwordHint(text string) string {
 	if !offersPassword || strings.Contains(reason, "accept") { // the host has the key already
 		return ""
 	}
-	install := hostshell.CommandLine([]string{"ssh-copy-id", "-p", strconv.Itoa(p.Config.Port), p.Config.User + "@" + p.Config.Alias})
+	argv := []string{"ssh-copy-id", "-p", strconv.Itoa(p.Config.Port)}
+	if p.Config.IdentityFileSet && len(p.Config.IdentityFiles) > 0 { // ssh-copy-id does not read IdentityFile
+		argv = append(argv, "-i", p.Config.IdentityFiles[0])
+	}
+	install := hostshell.CommandLine(append(argv, p.Config.User+"@"+p.Config.Alias))
 	if !slices.Contains(methods, "publickey") {
 		return "set PubkeyAuthentication yes in the host's sshd_config, then install your key: " + install
 	}

@@ -264,7 +264,7 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 			continue
 		}
-		if needsKey := c.conf != twofold; strings.Contains(f.Hint, "ssh-copy-id -p ") != needsKey {
+		if needsKey := c.conf != twofold; strings.Contains(f.Hint, "ssh-copy-id -p ") != needsKey || strings.Contains(f.Hint, " -i "+key+" ") != needsKey {
 			t.Errorf("%s: the hint is %q", what, f.Hint)
 		}
 		for _, w := range c.words {
