@@ -116,8 +116,8 @@ func (l steadyListener) Accept() (net.Conn, error) {
 	return &steadyConn{Conn: conn}, nil
 }
 
-// steadyConn ignores the timeout of a deadline that was already reset. bufconn can deliver one, and net/http, which
-// sets and resets a past deadline after each request, then closes the connection.
+// steadyConn times out like a TCP connection, because net/http sets and resets a past deadline after each request.
+// bufconn can deliver the timeout of a deadline that was already reset, and crypto/tls treats its error as permanent.
 type steadyConn struct {
 	net.Conn
 	mu       sync.Mutex
@@ -134,8 +134,11 @@ func (c *steadyConn) SetReadDeadline(t time.Time) error {
 func (c *steadyConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(p)
-		if timeout, ok := errors.AsType[net.Error](err); !ok || !timeout.Timeout() || !c.rearm() {
+		if timeout, ok := errors.AsType[net.Error](err); !ok || !timeout.Timeout() {
 			return n, err
+		}
+		if !c.rearm() {
+			return n, os.ErrDeadlineExceeded
 		}
 	}
 }

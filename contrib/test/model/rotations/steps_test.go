@@ -20,7 +20,7 @@ import (
 // steps lists the likelier steps twice.
 var steps = []func(*world){
 	(*world).cronCredentials, (*world).cronCredentials, (*world).cronGate, (*world).cronGate,
-	(*world).rotateCredential, (*world).rotateCredential, (*world).interruptGate, (*world).replaceGate, (*world).rotateSigned,
+	(*world).rotateCredential, (*world).rotateCredential, (*world).interruptGate, (*world).replaceGate, (*world).stageGate, (*world).rotateSigned,
 	(*world).revertGateFile, (*world).revertGateFile, (*world).clone, (*world).snapshot, (*world).switchPower,
 	(*world).restart, (*world).backUp, (*world).restore, (*world).restore, (*world).passMonth,
 }
@@ -90,6 +90,7 @@ func (w *world) interruptGate() {
 	}
 	w.run("rotate gate --timeout %ds --quiet", 1+w.dice.IntN(8))
 	w.noteGateTokens()
+	w.checkStragglers()
 	switch w.dice.IntN(4) {
 	case 0:
 		w.run("rotate gate --abort --timeout 20s --quiet")
@@ -97,6 +98,18 @@ func (w *world) interruptGate() {
 		w.backUp()
 	case 2:
 		w.revertGateFile()
+	}
+}
+
+// checkStragglers verifies that the status does not blame a machine that has switched. A copy may still use the old token.
+func (w *world) checkStragglers() {
+	status := w.gateStatus()
+	for _, m := range w.machines {
+		blamed := slices.ContainsFunc(status.Stragglers, func(s wire.RotationStraggler) bool { return s.Machine == m.id && s.Version == status.Target })
+		if blamed && m.clone == nil && m.host.isOn() && m.host.checksIn() {
+			w.run("rotate gate --status")
+			w.failf("%s has switched, but is listed as a straggler", m.name)
+		}
 	}
 }
 
@@ -111,6 +124,40 @@ func (w *world) replaceGate() {
 	w.reloadPlane()
 	if now := w.gateStatus(); now.Version != version && !w.overview().has("gate_reverted") {
 		w.failf("the plane silently keeps version %d", now.Version)
+	}
+}
+
+// stageGate deploys a token from a secret manager in three stages. The tool may write the first file back on the way.
+func (w *world) stageGate() {
+	status := w.gateStatus()
+	if status.State == wire.RotationRunning {
+		return
+	}
+	version := max(status.Version, status.To) + 1
+	for _, g := range w.secrets.gates {
+		version = max(version, g.Version+1)
+	}
+	file := w.fresh("gate")
+	w.check(gatetoken.Make(file, version))
+	old, next := w.read(w.plane.gateFile), w.read(file)
+	deploy := func(stage string, primary, secondary []byte) {
+		w.tellf("version %d of the gate token is deployed: %s", version, stage)
+		w.write(w.plane.gateFile, primary)
+		w.write(w.plane.gateFile+".secondary", secondary)
+		w.reloadPlane()
+		wait(3 * interval)
+	}
+	deploy("stage 1", old, next)
+	deploy("stage 2", next, old)
+	if w.oneIn(2) {
+		deploy("the files from before stage 1", old, nil)
+		if w.gateStatus().Version != version || !w.overview().has("gate_reverted") {
+			w.failf("the plane drops the new token, or does not report the reverted file")
+		}
+	}
+	deploy("stage 3", next, nil)
+	if now := w.gateStatus(); now.Version != version {
+		w.failf("the plane keeps version %d", now.Version)
 	}
 }
 
