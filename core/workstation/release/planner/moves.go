@@ -113,6 +113,7 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 			return "", err
 		}
 		isCurrent := false
+		isPending := replaces && source.Entries > has.Entry // an order can have this set's number with the entry of an earlier set
 		for name := range entries {
 			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
 			if mayHave && isSealed(name) {
@@ -121,7 +122,7 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 				}
 				isCurrent = true
 			}
-			isCurrent = isCurrent || (replaces && (name == m.Name || m.HasLabel(name)))
+			isCurrent = isCurrent || (isPending && (name == m.Name || m.HasLabel(name)))
 		}
 		if isCurrent {
 			break

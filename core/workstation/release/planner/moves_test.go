@@ -13,6 +13,8 @@ func TestMachineGetsOnlyCurrentSecret(t *testing.T) { // R53
 		"and after an interruption":                {"label a site=y; sync --cut=copies; ls", "a: sync"},
 		"a sync for another machine":               {"label a site=y; sync b", ""},
 		"the way back":                             {"label a site=y; sync; install; label a site=x; sync", "a v1 x1"},
+		"the way back after two rotations":         {"label a site=y; again a --each=site=y:y2; again b --each=site=x:x2; label b site=y; sync; install; label b site=x; sync", "b v1 x2"},
+		"and after interrupted ones":               {"label a site=y; again a --each=site=y:y2 --cut=copies; again b --each=site=x:x2 --cut=copies; label b site=y; sync; install; label b site=x; sync", "b v1 x2"},
 		"back before the order":                    {"label a site=y; sync --cut=copies; label a site=x; sync; install; sync", ""},
 		"an own entry stays":                       {"label c site=y; sync", ""},
 		"no entry for the new label":               {"label a site=z; sync; ls", "a: site=x"},
