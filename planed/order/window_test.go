@@ -42,10 +42,12 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 	for name, c := range map[string]struct {
 		hour            int
 		hasBase, hasApp bool
+		held            bool // the plane holds the order of base as outdated
 		want            string
 	}{
 		"a new machine by day":   {hour: 12, want: "other"},
 		"a new machine at night": {hour: 3, want: "base"},
+		"a held first order":     {hour: 3, held: true, want: "other"},
 		"an update of base":      {hour: 12, hasBase: true, want: "app"},
 		"an update of app":       {hour: 12, hasApp: true, want: "app"},
 	} {
@@ -57,6 +59,7 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 		}
 		queue[0].Terms.Window = Window{Daily: "02:00-04:00", Known: true}
 		queue[0].Terms.HadRelease = c.hasBase
+		queue[0].Outdated = c.held
 		queue[1].Terms.HadRelease = c.hasApp
 		queue[2].Terms.Release = nil
 		Arrange(queue, now)

@@ -61,6 +61,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"NewPersonSeesNothingOfFormerOne", newPersonSeesNothingOfFormerOne},
 		{"UnhealthyVersionStopsSpreading", unhealthyVersionStopsSpreading},
 		{"HealthHoldOutlastsFixOfFailingMachine", healthHoldOutlastsFixOfFailingMachine},
+		{"HealthHoldOutlastsRemovalOfFailingMachine", healthHoldOutlastsRemovalOfFailingMachine},
 		{"ChangedMachineDoesNotGetOrder", changedMachineDoesNotGetOrder},
 		{"SleeperRunsOnlyLatestVersion", sleeperRunsOnlyLatestVersion},
 		{"MachineFallsBackToGoodVersion", machineFallsBackToGoodVersion},

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/store"
 )
 
 func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
@@ -64,4 +66,34 @@ func healthHoldOutlastsFixOfFailingMachine(t *testing.T, f Fixture) { // R53
 	r.handOut("till3b", wire.BatchAbout{Release: &fix}, Owner, named)
 	r.installs(named, "till3b", fix)
 	r.gets(late, "till2")
+}
+
+func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
+	r := newRollout(t, f, 3, wire.Pacing{})
+	late := r.boxes[2]
+	removals := []store.Change{{Label: &store.LabelChange{Set: map[string]string{naming.ReplacedLabel: "spare"}}}, {Delete: true}}
+	for i, removal := range removals {
+		sick, id := r.boxes[i], []string{"till", "menu"}[i]
+		mark := version(id, 2)
+		sub := &wire.BatchSubmission{ID: id, Size: 2, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+		for _, b := range []*Box{sick, late} {
+			o := orderFor(b, id)
+			o.InTurn = true
+			o.Basis = &wire.OrderBasis{}
+			sub.Orders = append(sub.Orders, o)
+		}
+		if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
+			t.Fatal(err)
+		}
+		r.gets(sick, id)
+		r.report(sick, id, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
+		removal.By, removal.At = Owner, r.now
+		if _, err := r.s.Edit(t.Context(), sick.ID, removal); err != nil {
+			t.Fatal(err)
+		}
+		r.waits(late, id, wire.OrderWaitsHealth)
+		if _, err := r.s.CancelOrder(t.Context(), late.ID, id, wire.OrderOutdated, Owner, r.now); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

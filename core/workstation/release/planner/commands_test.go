@@ -267,7 +267,7 @@ func (tm *team) list(c command) error {
 		tm.logf("%s unsent %v", v.Version, v.Args)
 	}
 	for _, halt := range sum.Halts {
-		tm.logf("%s halts %v, back %v", halt.Version, halt.Waiting, halt.Back.Args)
+		tm.logf("%s halts %v, back %v", halt.Version, halt.Waiting, cmp.Or(halt.Back, new(BackHint)).Args)
 	}
 	if sum.BackArgs != nil {
 		tm.logf("back %v", sum.BackArgs)
@@ -346,9 +346,9 @@ func (tm *team) changeMachines(c command) {
 			tm.finish(m, 1)
 		case "own-id": // otherwise a former name still selects the machine, as its ID
 			m.ID = "m_" + name
-		case "crash":
+		case "crash", "recover":
 			for i := range m.Report.Has {
-				m.Report.Has[i].Unhealthy = true
+				m.Report.Has[i].Unhealthy = c.verb == "crash"
 			}
 		case "stop-check":
 			m.Report.Has[0].CheckStopped = true

@@ -21,6 +21,7 @@ func TestSyncResolvesOrdersThatThePlaneHolds(t *testing.T) { // R53
 
 // recheck holds the orders that the plane would hold, and verifies that a machine may claim each of the others now.
 func (ref *referee) recheck() {
+	health := ref.trackHealth()
 	for _, m := range ref.r.Machines {
 		eachOrder(m, func(o *wire.OrderRecord) {
 			o.WaitsFor = nil
@@ -33,8 +34,56 @@ func (ref *referee) recheck() {
 				o.WaitsFor = []string{wire.OrderOutdated}
 				return
 			}
+			if !repeats && !o.Basis.Urgent && health[o.Release.Number].Holds() {
+				o.WaitsFor = []string{wire.OrderWaitsHealth}
+			}
 			ref.checkClaim(m, *o)
 		})
+	}
+}
+
+// trackHealth returns what the plane knows about each version's check.
+func (ref *referee) trackHealth() map[int64]releasestate.Health {
+	health := map[int64]releasestate.Health{}
+	for _, m := range ref.r.Machines {
+		before, has := ref.reported[m.ID], m.Installed("till")
+		if before.Number != has.Number {
+			ref.leftFailing[before.Number] = before.Unhealthy
+		}
+		if before != has && !has.Unhealthy {
+			ref.leftFailing[has.Number] = false
+		}
+		ref.reported[m.ID] = has
+		h := health[has.Number]
+		health[has.Number] = releasestate.Health{Passes: h.Passes || !has.Unhealthy, Fails: h.Fails || has.Unhealthy}
+	}
+	for number, left := range ref.leftFailing {
+		h := health[number]
+		h.LeftFailing = left
+		health[number] = h
+	}
+	return health
+}
+
+func waitsForHealth(m *history.Machine) bool {
+	return slices.ContainsFunc(m.WaitingFor("till"), func(o wire.OrderRecord) bool { return slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) })
+}
+
+// claim lets a machine run its order, unless the plane holds it for the version's health.
+func (ref *referee) claim(verb, name string) {
+	if !waitsForHealth(ref.machine(name)) {
+		ref.do(verb + " " + name)
+	}
+}
+
+// checkHalts verifies that the list of releases names exactly the machines that wait for an unhealthy version.
+func (ref *referee) checkHalts() {
+	sum, _ := Summarize(ref.r)
+	for _, m := range ref.r.Machines {
+		named := slices.ContainsFunc(sum.Halts, func(h Halt) bool { return slices.Contains(h.Waiting, m.Name) })
+		if held := waitsForHealth(m); held != named {
+			ref.failf("the order of %s is held: %v, but listed as held: %v", m.Name, held, named)
+		}
 	}
 }
 

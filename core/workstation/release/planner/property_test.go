@@ -26,6 +26,15 @@ type referee struct {
 	rotated   map[string]int    // by the name of an entry, the step of the last --again --each
 	named     map[string]bool   // MACHINE and VERSION that a person has typed together
 	typedOver map[string]string // by machine and order, the label that --window has overridden
+
+	reported    map[string]wire.MachineRelease // by machine, after the last command
+	leftFailing map[int64]bool                 // by version
+}
+
+func newReferee(t *testing.T, seed int) *referee {
+	return &referee{team: newTeam(), t: t, dice: rand.New(rand.NewPCG(uint64(seed), 0)),
+		published: map[string]int64{}, rotated: map[string]int{}, named: map[string]bool{}, typedOver: map[string]string{},
+		reported: map[string]wire.MachineRelease{}, leftFailing: map[int64]bool{}}
 }
 
 func (ref *referee) failf(format string, args ...any) {
@@ -56,7 +65,7 @@ func (ref *referee) step() {
 	name, site := ref.pick("a", "b", "c"), "site="+ref.pick("x", "y", "z")
 	version := fmt.Sprint("v", len(ref.story))
 	cut := ref.pick("", " --cut=copies", " --cut=cancellations")
-	switch ref.dice.IntN(14) {
+	switch ref.dice.IntN(16) {
 	case 0:
 		ref.do("publish " + version + ref.pick("", "", " --window=any", " --cut"))
 	case 1:
@@ -78,13 +87,15 @@ func (ref *referee) step() {
 	case 8:
 		ref.do("label " + name + ref.pick(" fleet.window=sat", " fleet.window=sun", " fleet.window-"))
 	case 9:
-		ref.do(ref.pick("crash ", "fail ") + name)
+		ref.claim("fail", name)
 	case 10:
 		ref.do("sync" + cut)
 	case 11:
 		ref.checkSync()
+	case 12, 13:
+		ref.do(ref.pick("crash ", "crash ", "recover ") + name)
 	default:
-		ref.do("install " + name)
+		ref.claim("install", name)
 	}
 }
 
@@ -153,11 +164,19 @@ func (ref *referee) checkSync() {
 		ref.failf("nothing needs attention, but a sync does %q", did)
 	}
 	ref.checkNothingHeld()
+	ref.checkHalts()
 	for _, m := range ref.r.Machines {
 		for _, o := range m.WaitingFor("till") {
 			ref.checkSecret(m, o)
 			ref.checkFreeze(m, o)
 			ref.checkWindow(m, o)
+		}
+	}
+	// The planner learns only from the plane that it holds a new order. The machine may then need its installed version again.
+	if slices.ContainsFunc(ref.r.Machines, waitsForHealth) {
+		attention = ref.play("ls")
+		if did := ref.do("sync"); !strings.Contains(attention, ": sync") && changeInLog.MatchString(did) {
+			ref.failf("nothing asks for a second sync, which does %q", did)
 		}
 	}
 	head := ref.r.Head()
@@ -178,8 +197,7 @@ var histories = flag.Int("histories", 300, "how many random histories to play")
 func TestRulesHoldInRandomHistories(t *testing.T) { // R53
 	for seed := range *histories {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			ref := &referee{team: newTeam(), t: t, dice: rand.New(rand.NewPCG(uint64(seed), 0)),
-				published: map[string]int64{}, rotated: map[string]int{}, named: map[string]bool{}, typedOver: map[string]string{}}
+			ref := newReferee(t, seed)
 			ref.do("publish v0" + ref.each(1, ref.pick("a b c", "site=x site=y")) + "; install")
 			ref.onOrder = ref.checkOrder
 			for range 5 + seed%30 {

@@ -2,7 +2,6 @@ package planner
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 )
@@ -10,7 +9,7 @@ import (
 func TestSecretsFollowRandomRenames(t *testing.T) { // R53
 	for seed := range *histories {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			ref := &referee{team: newTeam(), t: t, dice: rand.New(rand.NewPCG(uint64(seed), 0)), published: map[string]int64{}}
+			ref := newReferee(t, seed)
 			each := func() string { return ref.each(0, ref.pick("a b c", "a b c d", "a d site=x site=y")) }
 			ref.do("own-id; publish v0" + each() + "; install")
 			free := "d"
