@@ -168,14 +168,16 @@ func (f *Facts) behind(m subject) []remedy.Step {
 }
 
 func (f *Facts) revivedCredential(m subject) []remedy.Step {
-	switch {
-	case m.CloneSuspected:
-		return f.cloned(m)
-	case m.Presence == wire.Present:
-		return []remedy.Step{remedy.Fix("", "rotate", m.arg, "--wait").By(m.who)}
-	}
 	remove := deletion(m.arg, m.id, m.who)
 	remove.Text = "if it is on but remains absent, the backup contains none of its credentials; delete it before you reinstall it"
+	switch isPresent := m.Presence == wire.Present; {
+	case m.CloneSuspected && isPresent:
+		return f.cloned(m)
+	case m.CloneSuspected:
+		return append(f.cloned(m), remove)
+	case isPresent:
+		return []remedy.Step{remedy.Fix("", "rotate", m.arg, "--wait").By(m.who)}
+	}
 	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").By(atMachine), remove}
 }
 

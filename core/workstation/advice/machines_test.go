@@ -1,0 +1,33 @@
+package advice
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestRevivedCredentialHasRemedyInEveryState(t *testing.T) { // R20
+	for _, c := range []struct {
+		presence  string
+		suspected bool
+		want      []string
+	}{
+		{wire.Present, false, []string{"rotate"}},
+		{wire.Present, true, []string{"show", "rotate"}},
+		{wire.Absent, false, []string{"delete"}},
+		{wire.Absent, true, []string{"show", "rotate", "delete"}},
+	} {
+		m := subject{Machine: wire.Machine{Presence: c.presence, CloneSuspected: c.suspected}, arg: "db", id: "m_db"}
+		var got []string
+		for _, step := range new(Facts).revivedCredential(m) {
+			if words := strings.Fields(step.Command); len(words) > 1 {
+				got = append(got, words[1])
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s, suspected clone %v: got the commands %v, want %v", c.presence, c.suspected, got, c.want)
+		}
+	}
+}
