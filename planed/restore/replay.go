@@ -68,7 +68,7 @@ type replay struct {
 	st        target
 	out       *Replayed
 	machines  map[string]*fate
-	materials map[string]*material
+	materials map[string]*rotation.State
 	order     []string
 	removed   map[string]bool // names of removed persons; later entries with such a name are about somebody else
 }

@@ -45,6 +45,7 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/rotation"
 )
 
 // FormerFile is the file name under which the replaced store is kept.
@@ -257,7 +258,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 			WithHint("use a complete copy of the audit log: the file written by planed serve --audit-sink, or the output of fleet audit --jsonl")
 	}
 	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
-	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*material{}, removed: map[string]bool{}}
+	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{}}
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		if o.isRepeated && r.Replayed.Entries == 0 && e.Actor == actor {

@@ -26,22 +26,16 @@ type Undone struct {
 	Requested      bool   `json:"requested"` // the plane repeats the rotation by itself
 }
 
-// material is the backup's rotation state of one kind, with the later entries replayed.
-type material struct {
-	state   rotation.State
-	retired bool // a value of the backup was retired
-}
-
+// material replays an entry on the backup's rotation state of one kind.
 func (p *replay) material(ctx context.Context, e wire.AuditEntry, kind string) error {
 	if p.materials[kind] == nil {
 		state, err := p.st.RotationState(ctx, kind)
 		if err != nil {
 			return err
 		}
-		p.materials[kind] = &material{state: state}
+		p.materials[kind] = &state
 	}
-	m := p.materials[kind]
-	m.retired = m.state.Replay(e) || m.retired
+	p.materials[kind].Replay(e)
 	return nil
 }
 
@@ -64,18 +58,18 @@ func (f *fate) credential(e wire.AuditEntry) {
 // revive marks the undone rotations in the store, where the overview finds them, and adds them to the report.
 func (p *replay) revive(ctx context.Context, now time.Time) error {
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
-		m := p.materials[kind]
-		if m == nil {
+		replayed := p.materials[kind]
+		if replayed == nil {
 			continue
 		}
 		_, err := p.st.Steer(ctx, kind, secret.Digest{}, func(s *rotation.State) ([]audit.Event, error) {
-			s.Undone = m.state.Undone
+			s.Undone = replayed.Undone
 			return nil, nil
 		})
 		if err != nil {
 			return err
 		}
-		if m.retired {
+		if replayed.Revived() {
 			p.out.Undone = append(p.out.Undone, Undone{Kind: kind, Requested: kind == wire.MaterialGate})
 		}
 	}

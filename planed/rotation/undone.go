@@ -15,7 +15,7 @@ import (
 // valid again also depends on the plane's files, so State.Revived decides that after the plane has read them.
 type Undone struct {
 	High int64 // the highest version in the log
-	// Live lists the gate token versions that were valid at the end of the log. All others up to High were retired.
+	// Live lists the gate token versions that the log leaves valid. All others up to High were retired.
 	Live []int64
 	// Retired lists the URLs or roots that were retired. Their versions prove nothing, because a plane numbers the
 	// values in its files itself.
@@ -63,9 +63,8 @@ func (s *State) redo(now time.Time) ([]audit.Event, error) {
 	return s.Start(Begin{By: "local:restore"}, now)
 }
 
-// Replay adds an audit entry about this material to s.Undone. The entry must be newer than s. Replay reports whether
-// the entry retired a value.
-func (s *State) Replay(e wire.AuditEntry) (retires bool) {
+// Replay adds an audit entry about this material to s.Undone. The entry must be newer than s.
+func (s *State) Replay(e wire.AuditEntry) {
 	if s.Undone == nil {
 		s.Undone = &Undone{}
 	}
@@ -82,15 +81,16 @@ func (s *State) Replay(e wire.AuditEntry) (retires bool) {
 	u.High = max(u.High, s.High, number("to"), number("version"), number("second"))
 	switch step := strings.TrimPrefix(e.Action, "rotation."); step {
 	case "start":
+		if e.Detail["drill"] == "" { // an unfinished rotation is lost too, so treat its old version as retired
+			u.Live, u.Redone = nil, false
+		}
 		u.Live = append(u.Live, number("to"))
 	case "adopt", wire.RotationDone, wire.RotationAborted, wire.RotationDrilled:
 		u.Live, u.Redone = []int64{number("version"), number("second")}, false
 		if s.Kind != wire.MaterialGate {
 			s.replaySigned(step, e.Detail["digest"])
 		}
-		return slices.ContainsFunc(s.Kept(), func(h Holding) bool { return u.retired(s.Kind, h) })
 	}
-	return false
 }
 
 // replaySigned retires all known values except the one in use.

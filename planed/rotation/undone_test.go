@@ -22,7 +22,9 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 		"latest gate file":         {"gate", []string{"start 2", "done 2"}, Holding{2, value("b")}, false},
 		"gate file in between":     {"gate", []string{"done 2", "adopt 3"}, Holding{2, value("b")}, true},
 		"drill":                    {"gate", []string{"start 2", "drilled 1"}, Holding{1, value("a")}, false},
-		"unfinished rotation":      {"gate", []string{"start 2"}, Holding{1, value("a")}, false},
+		"unfinished rotation":      {"gate", []string{"start 2"}, Holding{1, value("a")}, true},
+		"aborted rotation":         {"gate", []string{"start 2", "aborted 1"}, Holding{1, value("a")}, false},
+		"unfinished drill":         {"gate", []string{"start 2 drill"}, Holding{1, value("a")}, false},
 		"old URL":                  {"url", []string{"done 2 b"}, Holding{1, value("a")}, true},
 		"latest URL":               {"url", []string{"done 2 b", "done 3 c"}, Holding{2, value("c")}, false},
 		"URL that moved back":      {"url", []string{"done 2 b", "done 3 a"}, Holding{1, value("a")}, false},
@@ -35,7 +37,9 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 			if words[0] == "start" {
 				detail = map[string]string{"to": words[1]}
 			}
-			if len(words) == 3 {
+			if strings.HasSuffix(line, " drill") {
+				detail["drill"] = "true"
+			} else if len(words) == 3 {
 				detail["digest"] = value(words[2]).Hex()
 			}
 			s.Replay(wire.AuditEntry{Action: "rotation." + words[0], Detail: detail})
