@@ -255,7 +255,11 @@ func (w *world) repair() {
 func (w *world) repairOne(it advice.Item) {
 	if it.Kind == "rotation_undone" {
 		w.finishDrill()
-		w.follow(it, "rotate")
+		if w.gateStatus().Back { // the backup has an abort in progress, which retires the revived token
+			w.run("rotate gate --leave-absent")
+		} else {
+			w.follow(it, "rotate")
+		}
 		return
 	}
 	// The steps are for one of the named machines.

@@ -148,6 +148,12 @@ func (w *world) stageGate() {
 		wait(3 * interval)
 	}
 	deploy("stage 1", old, next)
+	if kept, _ := os.ReadFile(w.plane.gateFile + ".secondary"); !bytes.Equal(kept, next) { // a drill has used up the version
+		if !w.overview().has("gate_reverted") {
+			w.failf("the plane silently discards version %d", version)
+		}
+		return
+	}
 	deploy("stage 2", next, old)
 	if w.oneIn(2) {
 		deploy("the files from before stage 1", old, nil)
