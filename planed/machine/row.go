@@ -468,7 +468,7 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Ev
 	if s != machinecred.Next {
 		return s, nil, changed
 	}
-	r.IssuedAt, r.CloneSuspected = now, false
+	r.noteIssued(now)
 	r.Advance.ExpiresAt = time.Time{}
 	if p.Key {
 		ev = r.events(now, r.actor(), "credential.key", nil)
@@ -486,6 +486,14 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Ev
 		ev = append(ev, r.event(now, r.actor(), "credential.rung", map[string]string{"to": KindName(kind)}))
 	}
 	return s, ev, true
+}
+
+// noteIssued records that the machine uses a new credential, which normally locks out a copy. After a restore, however,
+// a machine repeats the forgotten rotation without a request, and its copy has that credential too.
+func (r *Row) noteIssued(now time.Time) {
+	isRepetition := !r.RevivedAt.IsZero() && r.Asked.Rotate.IsZero()
+	r.IssuedAt = now
+	r.CloneSuspected = r.CloneSuspected && isRepetition
 }
 
 func (r *Row) promoted(now time.Time) []audit.Event {
@@ -514,7 +522,8 @@ func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error
 		return did, nil, err
 	}
 	if did.Standing == machinecred.Next {
-		r.IssuedAt, r.StagedAt, r.CloneSuspected = c.At, time.Time{}, false
+		r.noteIssued(c.At)
+		r.StagedAt = time.Time{}
 		ev = r.promoted(c.At)
 	}
 	if r.Credential.Keys != keys {
