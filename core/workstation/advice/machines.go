@@ -176,7 +176,7 @@ func (f *Facts) revivedCredential(m subject) []remedy.Step {
 	case m.CloneSuspected:
 		return append(f.cloned(m), remove)
 	case isPresent:
-		return []remedy.Step{remedy.Fix("", "rotate", m.arg, "--wait").By(m.who)}
+		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.arg, "--wait").By(m.who)}
 	}
 	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").By(atMachine), remove}
 }

@@ -278,6 +278,8 @@ func (w *world) repairOne(it advice.Item) {
 		w.tellf("the copy of %s is shut down", m.name)
 		m.clone.shutDown()
 		m.clone = nil
+	case m.host.checksIn() && m.lost && it.Kind == wire.ConcernRevived && w.row(m).Requests.Rotate != nil: // it uses credential.lasting
+		w.passMonth()
 	case m.host.checksIn():
 		w.follow(it, "rotate")
 	case it.Kind == wire.ConcernBehind && m.newerDisk != "" && w.oneIn(2):

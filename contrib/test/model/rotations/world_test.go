@@ -36,25 +36,32 @@ var seeds = flag.String("seeds", "", "run the seeds `FROM-TO`")
 
 const stepsPerSeed = 10
 
+// foundFaults are seeds that reach rare cases. A change of the steps gives them other stories.
+var foundFaults = []int{29, 258, 1595, 1697}
+
 func TestRotationsKeepMachinesAndRetireSecrets(t *testing.T) { // R20, R26, R27, R28
 	tier.Slow(t)
 	programs.IgnoreInstalled()
 	defer debug.SetGCPercent(debug.SetGCPercent(800))
-	t.Run("file", func(t *testing.T) { runSeeds(t, 8, false) })
+	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, foundFaults...), false) })
 	t.Run("postgres", func(t *testing.T) {
 		pgtest.NewDatabase(t) // the shared server must start outside a bubble
-		runSeeds(t, 1, true)
+		runSeeds(t, []int{1}, true)
 	})
 }
 
-func runSeeds(t *testing.T, last int, postgres bool) {
-	first := 1
+func runSeeds(t *testing.T, chosen []int, postgres bool) {
 	if *seeds != "" {
+		var first, last int
 		if _, err := fmt.Sscanf(*seeds, "%d-%d", &first, &last); err != nil {
 			t.Fatalf("-seeds: %v", err)
 		}
+		chosen = nil
+		for seed := first; seed <= last; seed++ {
+			chosen = append(chosen, seed)
+		}
 	}
-	for seed := first; seed <= last; seed++ {
+	for _, seed := range chosen {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			dir, err := os.MkdirTemp("/dev/shm", "fleet-rotations-") // fsync is free there
 			if err != nil {
