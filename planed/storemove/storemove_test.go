@@ -192,7 +192,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	refused(ToFile, o, "does not contain a plane")
 	stale, altering := copied(), o
 	altering.interrupt = func() error { return sql(`UPDATE record SET value = 'x' WHERE kind = 'log_text'`) }
-	refused(ToPostgres, altering, "log_text differs")
+	refused(ToPostgres, altering, "log_text was not copied correctly")
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
 

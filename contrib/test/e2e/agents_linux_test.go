@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"io"
 	"strings"
 
@@ -78,5 +79,24 @@ func (b devBox) discardsBlindKeys() {
 	b.ssh.Refuse(false)
 	window.shows("Push 2?")
 	window.answers("never", "answer 2 is [never]")
+	window.ends("")
+}
+
+// discardsKeysTypedAtDepot types Enter while attach still waits for the machine.
+func (b devBox) discardsKeysTypedAtDepot() {
+	b.must("fleet", "exec", "-t", "--detach", "--name", "asks", "box", "--", "sh", "-c", `echo "Push?"; read answer; echo "the answer is [$answer]"`)
+	b.poll("the question", func() error {
+		if text := b.must("fleet", "attach", "--text", "box", "asks"); text != "Push?\n" {
+			return errors.New(text)
+		}
+		return nil
+	})
+	b.depot.Stall()
+	window := b.typing("attach", "--via-depot", "box", "asks")
+	io.WriteString(window.terminal, "\n")
+	b.depot.Flow()
+	window.shows("discarded the keys")
+	window.shows("Push?")
+	window.answers("no", "the answer is [no]")
 	window.ends("")
 }

@@ -63,6 +63,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("every way over SSH", func(b devBox) { b.leavesInEveryWay(1, b.ssh, "--via-depot=false") })
 	run("every way at the depot", func(b devBox) { b.leavesInEveryWay(2, b.depot, "--via-depot") })
 	w.sh(b.h, "dana", "chmod 700 "+dataGlob+"/sessions")
+	run("keys at the depot", devBox.discardsKeysTypedAtDepot)
 	run("reboot", devBox.reportsReboot)
 }
 

@@ -192,7 +192,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 
 	s.ci.fails(9, "cannot publish", "run", "-l", "role=kiosk", "--release", "till=v5", "--", "id")
 	s.ci.fails(9, "cannot publish", "run", "-l", "role=kiosk", "--release", "other=v1", "--script", s.dir+"/deploy.sh")
-	s.ci.fails(9, "requires a key with full access", "release", "back", "till")
+	s.ci.fails(9, "cannot read the release without the team's key", "release", "back", "till")
 
 	if err := s.far.Start(s.t.Context()); err != nil {
 		s.t.Fatal(err)

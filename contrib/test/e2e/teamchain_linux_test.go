@@ -175,7 +175,7 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	dana.showsSoon("or are in another team: web", "team", "status")
 	dana.fails(9, "team_list_older", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", dana.dir+"/image.sh", "--json") // R46
 	dana.must("fleet", "team", "add", "kim", "--key", byDana+".pub")
-	dana.fails(9, "a different branch of the team's forked member list", "team", "sync", "web")
+	dana.fails(9, "a different branch of\n  the team's forked member list", "team", "sync", "web")
 	dana.prints("runs", "run", "web", "--", "echo", "runs")
 	dana.poll("the report of the other side", func() error {
 		if out := dana.must("fleet", "team", "status"); !strings.Contains(out, "another side of a fork, or are in another team: web") {
