@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
 	"slices"
 	"strconv"
@@ -312,31 +313,35 @@ func (p *Peer) Refused(text string) error {
 	}
 	// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.
 	// In all other cases, sshlogin.Refusal adds a reason after the closing parenthesis.
-	if hint := strings.TrimSpace(p.auth.hint(strings.HasSuffix(text, ")")) + "\n" + p.passwordHint(text)); hint != "" {
+	if hint := p.withPasswordHint(p.auth.hint(strings.HasSuffix(text, ")")), text); hint != "" {
 		return f.WithHint("%s", hint)
 	}
 	return f
 }
 
-// passwordHint returns a hint for a host that offers a password login, or "". It reads the text of an sshlogin.Refusal,
+// withPasswordHint extends the hint about keys if the host offers a password login. It reads the text of an sshlogin.Refusal,
 // because only that text arrives from a transport plugin.
-func (p *Peer) passwordHint(text string) string {
+func (p *Peer) withPasswordHint(keyHint, text string) string {
 	_, list, _ := strings.Cut(text, "Permission denied (")
 	list, reason, _ := strings.Cut(list, ")")
 	methods := strings.Split(list, ",")
 	offersPassword := slices.Contains(methods, "password") || slices.Contains(methods, "keyboard-interactive")
 	if !offersPassword || strings.Contains(reason, "accept") { // the host has the key already
-		return ""
+		return keyHint
 	}
 	argv := []string{"ssh-copy-id", "-p", strconv.Itoa(p.Config.Port)}
-	if p.Config.IdentityFileSet && len(p.Config.IdentityFiles) > 0 { // ssh-copy-id does not read IdentityFile
-		argv = append(argv, "-i", p.Config.IdentityFiles[0])
+	hasPublicFile := func(key string) bool { // ssh-copy-id needs that file, and does not read IdentityFile
+		_, err := os.Stat(key + ".pub")
+		return err == nil
+	}
+	if i := slices.IndexFunc(p.Config.IdentityFiles, hasPublicFile); i >= 0 && p.Config.IdentityFileSet {
+		argv = append(argv, "-i", p.Config.IdentityFiles[i])
 	}
 	install := hostshell.CommandLine(append(argv, p.Config.User+"@"+p.Config.Alias))
-	if !slices.Contains(methods, "publickey") {
+	if !slices.Contains(methods, "publickey") { // no key was tried, so keyHint would mislead
 		return "set PubkeyAuthentication yes in the host's sshd_config, then install your key: " + install
 	}
-	return "if you log in with a password, install your key first: " + install
+	return strings.TrimSpace(keyHint + "\nif you log in with a password, install your key first: " + install)
 }
 
 // Lost returns an error if the connection was lost at a jump host or because a proxy

@@ -239,6 +239,13 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 	if err := os.WriteFile(key, pem.EncodeToMemory(block), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	public, err := ssh.NewPublicKey(k.Public())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(key+".pub", ssh.MarshalAuthorizedKey(public), 0o644); err != nil {
+		t.Fatal(err)
+	}
 	both, one, twofold, never := asked(), asked(), asked(), asked()
 	one.PasswordCallback = nil
 	twofold.PublicKeyCallback = func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) {
@@ -266,6 +273,9 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 		}
 		if needsKey := c.conf != twofold; strings.Contains(f.Hint, "ssh-copy-id -p ") != needsKey || strings.Contains(f.Hint, " -i "+key+" ") != needsKey {
 			t.Errorf("%s: the hint is %q", what, f.Hint)
+		}
+		if strings.Contains(f.Hint, "no SSH key is available") {
+			t.Errorf("%s: the hint denies the configured key: %q", what, f.Hint)
 		}
 		for _, w := range c.words {
 			if !strings.Contains(f.Msg, w) {
