@@ -85,6 +85,8 @@ func (s *State) Replay(e wire.AuditEntry) {
 			u.Live, u.Redone = nil, false
 		}
 		u.Live = append(u.Live, number("to"))
+	case "back":
+		u.Live = append(u.Live, number("to"))
 	case "adopt", wire.RotationDone, wire.RotationAborted, wire.RotationDrilled:
 		u.Live, u.Redone = []int64{number("version"), number("second")}, false
 		if s.Kind != wire.MaterialGate {

@@ -23,6 +23,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 		"gate file in between":     {"gate", []string{"done 2", "adopt 3"}, Holding{2, value("b")}, true},
 		"drill":                    {"gate", []string{"start 2", "drilled 1"}, Holding{1, value("a")}, false},
 		"unfinished rotation":      {"gate", []string{"start 2"}, Holding{1, value("a")}, true},
+		"unfinished abort":         {"gate", []string{"start 2", "back 1"}, Holding{1, value("a")}, false},
 		"aborted rotation":         {"gate", []string{"start 2", "aborted 1"}, Holding{1, value("a")}, false},
 		"unfinished drill":         {"gate", []string{"start 2 drill"}, Holding{1, value("a")}, false},
 		"old URL":                  {"url", []string{"done 2 b"}, Holding{1, value("a")}, true},
@@ -34,7 +35,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 		for _, line := range test.log {
 			words := strings.Fields(line)
 			detail := map[string]string{"version": words[1]}
-			if words[0] == "start" {
+			if words[0] == "start" || words[0] == "back" {
 				detail = map[string]string{"to": words[1]}
 			}
 			if strings.HasSuffix(line, " drill") {
