@@ -79,7 +79,7 @@ func (a *Agent) rebootStrands() bool {
 	return staysDown(blockers, a.record.Needs, err == nil && string(boot) == hostshutdown.BootID())
 }
 
-// staysDown decides rebootStrands. The probes do not know every way to start the agent, such as rc.local, so an
+// staysDown implements rebootStrands. The probes do not know every way to start the agent, such as rc.local, so an
 // unattended start in this boot overrules their warning.
 func staysDown(blockers []wire.Blocker, needs []string, startedUnattended bool) bool {
 	has := func(code string) bool { return wire.FindBlocker(blockers, code) != nil }

@@ -57,7 +57,7 @@ type Row struct {
 	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
 	BarredAt     time.Time // when the machine last sent its secret although it must use mutual TLS. Not persisted
 	// CloneSuspected is true if two machines seem to share this identity. A credential rotation or readmission
-	// clears the flag, because afterwards only one of the machines can authenticate.
+	// clears the flag, because afterwards only one of the machines can authenticate. See noteIssued for an exception.
 	CloneSuspected bool
 	// Gate is the version of the gate token that was last presented, 0 for none.
 	Gate     int64

@@ -56,6 +56,7 @@ func matches(entry, host string, ip net.IP, port string) bool {
 }
 
 // punycode returns the ASCII form of an international host name. net/http offers it only as the Host line of a request.
+// Unlike httpproxy, it does not normalize the name, so a decomposed "ü" differs from a composed one.
 func punycode(name string) string {
 	if !strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return name

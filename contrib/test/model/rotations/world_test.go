@@ -36,14 +36,14 @@ var seeds = flag.String("seeds", "", "run the seeds `FROM-TO`")
 
 const stepsPerSeed = 10
 
-// foundFaults are seeds that reach rare cases. A change of the steps gives them other stories.
-var foundFaults = []int{29, 258, 1595, 1697}
+// regressionSeeds reach rare cases. Changing the steps changes what they test.
+var regressionSeeds = []int{29, 258, 1595, 1697}
 
 func TestRotationsKeepMachinesAndRetireSecrets(t *testing.T) { // R20, R26, R27, R28
 	tier.Slow(t)
 	programs.IgnoreInstalled()
 	defer debug.SetGCPercent(debug.SetGCPercent(800))
-	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, foundFaults...), false) })
+	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, regressionSeeds...), false) })
 	t.Run("postgres", func(t *testing.T) {
 		pgtest.NewDatabase(t) // the shared server must start outside a bubble
 		runSeeds(t, []int{1}, true)
