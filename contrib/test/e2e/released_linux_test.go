@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -123,7 +124,11 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	shell.shows(".\r\n")
 	shell.cmd.Process.Kill()
 	_, id, _ := strings.Cut(shell.screen.String(), "id=")
-	now.fails(255, "too old", "shell", "box", "--name", "api")
+	if slices.Contains(released.Before(released.Seventh), release) {
+		now.fails(255, "too old", "shell", "box", "--name", "api")
+	} else {
+		now.must("fleet", "shell", "box", "--name", "api")
+	}
 	now.must("fleet", "rollback", "box")
 	shell = now.typing("attach", "box", id[:9])
 	shell.shows("id=") // fleet discards keys that are typed before it shows the old output

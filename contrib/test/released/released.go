@@ -45,6 +45,8 @@ var (
 	Fifth = All[4]
 	// Sixth adds links through sudo, compressed server backups, patches, the plane's events and the agent's activity.
 	Sixth = All[5]
+	// Seventh adds named sessions, order bases, set-aside workspaces and fleet setup.
+	Seventh = All[6]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
