@@ -78,12 +78,14 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 	}{{"1.1.0", true}, {"1.0.0", false}, {"0.9.0", false}} {
 		catalog, _ := home(t)
 		system := plugin.ForSystem("/", t.TempDir())
-		for _, into := range []*plugin.Catalog{catalog, system} {
+		packager, _ := home(t) // only root can install through the system's catalog
+		packager.InstallDir = system.InstallDir
+		for _, into := range []*plugin.Catalog{catalog, packager} {
 			if _, err := into.Install(t.Context(), filepath.Join(built, "fleet-probe-acme")); err != nil {
 				t.Fatal(err)
 			}
 		}
-		locked, _ := os.ReadFile(system.PersonLock)
+		locked, _ := os.ReadFile(packager.PersonLock)
 		os.WriteFile(system.PersonLock, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
 		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
 		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)
