@@ -99,8 +99,7 @@ race)
   packages=$(grep -rlE --include='*.go' '(^|[[:space:]])go (func|[A-Za-z_.]+\()|\.Go\(|AfterFunc|"sync(/atomic)?"' agentd core planed plugins transports |
     xargs dirname | sort -u | grep -vE '/clitest$|/testdata/' | sed 's|^|./|')
   mkdir -p .cache
-  # This test has one goroutine, and needs two minutes with the detector.
-  FLEET_TIER=race exec go run ./contrib/test/testrun -passed .cache/tests-passed -- $flags -count=1 -short -p 3 -skip '^TestLimiterForgetsSources$' ./agentd/e2e $packages
+  FLEET_TIER=race exec go run ./contrib/test/testrun -passed .cache/tests-passed -- $flags -count=1 -short -p 3 ./agentd/e2e $packages
   ;;
 *)
   echo "usage: contrib/test/run.sh first|rest|race" >&2

@@ -20,6 +20,7 @@ import (
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -195,6 +196,7 @@ func TestShortRSAIsRefused(t *testing.T) {
 }
 
 func TestLimiterForgetsSources(t *testing.T) { // R18
+	tier.Slow(t)
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	l := &Limiter{Now: func() time.Time { return now }}
 	for i := range limitPerHost {

@@ -71,7 +71,7 @@ func runSample(t *testing.T, tierName string, flags ...string) *report {
 	if err != nil {
 		t.Fatalf("%v: %s", err, text)
 	}
-	convert := exec.Command("go", "tool", "test2json", "-p", "p")
+	convert := exec.Command("go", "run", "cmd/test2json", "-p", "p") // go tool would compile the standard library with other flags
 	convert.Stdin = strings.NewReader(string(text))
 	events, err := convert.Output()
 	if err != nil {
