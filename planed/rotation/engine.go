@@ -107,9 +107,9 @@ type Engine struct {
 
 	kick chan struct{}
 
-	pass     sync.Mutex // held while the Material is in use
-	proved   time.Time  // start time of the last rotation for which Material.Prove succeeded
-	turned   bool       // value of Run.Back when Material.Prove last succeeded
+	pass     lock      // held while the Material is in use
+	proved   time.Time // start time of the last rotation for which Material.Prove succeeded
+	turned   bool      // value of Run.Back when Material.Prove last succeeded
 	reported time.Time
 
 	mu       sync.Mutex
@@ -120,7 +120,16 @@ type Engine struct {
 }
 
 // Init prepares the engine. It must be called first.
-func (e *Engine) Init() { e.kick = make(chan struct{}, 1) }
+func (e *Engine) Init() {
+	e.kick = make(chan struct{}, 1)
+	e.pass = make(lock, 1)
+}
+
+// lock is a mutex whose holder can wait for the store. A simulated clock stands still while anyone waits for a sync.Mutex.
+type lock chan struct{}
+
+func (l lock) Lock()   { l <- struct{}{} }
+func (l lock) Unlock() { <-l }
 
 // Kick wakes up Run, so that it calls Pass immediately.
 func (e *Engine) Kick() {

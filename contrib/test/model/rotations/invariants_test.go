@@ -237,7 +237,7 @@ func (w *world) repair() {
 	if o := w.overview(); o.lostWay() {
 		w.repeatSigned(o)
 	}
-	for range 3 * len(w.machines) {
+	for range 4 * len(w.machines) {
 		attention := w.overview().Attention
 		i := slices.IndexFunc(attention, func(it advice.Item) bool {
 			return slices.Contains([]string{"rotation_undone", wire.ConcernRevived, wire.ConcernBehind, wire.ConcernClone}, it.Kind)
