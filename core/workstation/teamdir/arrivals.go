@@ -14,21 +14,25 @@ import (
 )
 
 const (
-	// ArrivalsLife is how long a computer keeps a file that is no longer in force.
+	// ArrivalsLife is how long Arrivals keeps the record of a file after the file was replaced or dropped.
 	ArrivalsLife = 90 * 24 * time.Hour
-	// maxReplaced limits these files together, in bytes. The earliest ones stay, so a thief cannot push them out.
+	// maxReplaced limits the total size, in bytes, of the replaced files that Arrivals keeps. At the limit it keeps the
+	// oldest ones, so that an attacker cannot push out the files from before a theft by writing many new ones.
 	maxReplaced = 64 << 20
 )
 
-// Arrivals says when the files of a team with a chain have come into force on one computer. A signer can write any time
-// into a file, so only this record separates a thief's changes from the earlier ones.
+// Arrivals records when this workstation accepted each file of the team's directory.
+//
+// fleet team rm --distrust --since TIME uses it to discard what a stolen key signed after TIME. A timestamp inside the
+// file would not do, because the attacker could backdate it.
 type Arrivals struct {
-	// Since is the earliest time for which the record can tell what was in force.
+	// Since is when the record starts. It cannot tell which files were in effect before that.
 	Since time.Time                   `json:"since"`
 	Files map[teamlist.Digest]Arrival `json:"files"`
 }
 
-// Arrival is the record of one file. Until and File are set once the file is no longer in force.
+// Arrival records when one file took effect (At). Once the file is replaced or dropped, Until says when that happened,
+// and File keeps its content so that it can be restored.
 type Arrival struct {
 	Name  string        `json:"name"`
 	At    time.Time     `json:"at"`
@@ -36,8 +40,8 @@ type Arrival struct {
 	File  teamlist.File `json:"file,omitempty"`
 }
 
-// Record notes the step from one accepted state to the next, and reports whether the record has changed. It can be
-// repeated. "was" can be a state without a chain.
+// Record notes which files took effect and which were dropped when the accepted state changed from "was" to "next". It
+// reports whether the record changed. Calling it twice is harmless, and "was" may predate the team's chain.
 func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 	if r.Files == nil {
 		*r = Arrivals{Since: now, Files: map[teamlist.Digest]Arrival{}}
@@ -85,13 +89,14 @@ func (r *Arrivals) prune(now time.Time) {
 	}
 }
 
-// isAfter reports whether a file has arrived after a time, or is not recorded.
+// isAfter reports whether a file arrived after t. A file with no record counts as having arrived after t.
 func (r *Arrivals) isAfter(digest teamlist.Digest, t time.Time) bool {
 	known, has := r.Files[digest]
 	return !has || known.At.After(t)
 }
 
-// inForceAt returns the files that were in force at a time, by name. It looks for those that it has not kept in the directory.
+// inForceAt returns the files that were in effect at t, by name. If neither the record nor the accepted state still
+// holds a file's content, it reads the file from the team's directory.
 func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
 	if t.Before(r.Since) {
 		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.Time(r.Since.Add(time.Second)))
@@ -110,7 +115,7 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 			f = current[digest]
 		}
 		if f == nil {
-			f, _ = readFile(a.View.Dir, known.Name, maxChange) // the digest shows a failure
+			f, _ = readFile(a.View.Dir, known.Name, maxChange) // a read error fails the digest check below
 		}
 		if f.Digest() != digest {
 			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.Name)
@@ -120,7 +125,8 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 	return files, nil
 }
 
-// withFiles returns the state of a computer that has accepted exactly these files, as input for Read.
+// withFiles builds the state that a workstation would have if it had accepted exactly these files. Pass the result to
+// Read as "previous".
 func withFiles(v View, files map[string]teamlist.File) *Accepted {
 	chain := &AcceptedChain{Files: files, Changes: map[string]acceptedChange{}}
 	for name, f := range files {
@@ -134,7 +140,7 @@ func withFiles(v View, files map[string]teamlist.File) *Accepted {
 	return &Accepted{View: v, Chain: chain}
 }
 
-// StateAt returns the machines and settings that were in force at a time. "a" is the present state.
+// StateAt returns the machines and settings as they were at t. "a" is the current state.
 func (r *Arrivals) StateAt(a *Accepted, t time.Time) (*Accepted, error) {
 	files, err := r.inForceAt(a, t)
 	if err != nil {

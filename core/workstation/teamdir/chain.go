@@ -14,21 +14,24 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// AcceptedChain is the part of Accepted that only a team with a chain has.
+// AcceptedChain holds the extra accepted state of a team whose member lists form a chain (see Mode).
 type AcceptedChain struct {
-	// Files has the lists, additions and changes that are in force, by name.
+	// Files holds every signed file that is in effect, by path: member lists, keys that members added, and changes to
+	// machines and settings.
 	Files map[string]teamlist.File `json:"files"`
-	// Changes has the parsed changes among Files.
+	// Changes holds the parsed form of the change files in Files, by path.
 	Changes map[string]acceptedChange `json:"changes"`
-	// Superseded has the names of the changes that no longer matter under these keys. They are not read again.
+	// Superseded names the change files that later changes have completely overwritten. Read skips them to save time.
+	// It starts afresh when the team's keys change, because the later changes may then be invalid.
 	Superseded map[string]bool `json:"superseded"`
-	Latest     Header          `json:"latest"` // of any change
+	Latest     Header          `json:"latest"` // the newest header among all changes
 
-	// The other fields are set by Read, and are not stored.
+	// The remaining fields are not stored. Read computes them.
 
-	// Given is what the computer gives to machines (invariant 4). It is nil if ChainView.Withheld is true.
+	// Given holds the member lists that this workstation sends to machines and the depot (see givenList). It is nil if
+	// ChainView.Withheld is true.
 	Given *teamlist.InForce `json:"-"`
-	// Images has the disk images, with the retired ones.
+	// Images holds the team's disk images, including retired ones.
 	Images map[machinekey.Public]Image `json:"-"`
 
 	chain   *teamlist.Chain
@@ -47,7 +50,8 @@ func (n *named) add(name string, f teamlist.File) {
 	n.files = append(n.files, f)
 }
 
-// readAll reads the lists or additions in a subdirectory that have a correct signature, and fit into the room.
+// readAll reads the files in a subdirectory whose names pass "wanted". It returns those that have a valid signature and
+// fit the memory budget "room", and reports the others as problems.
 func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) (all named) {
 	for _, f := range r.acceptedBefore(sub).files {
 		room.accepted[f.Digest()] = f
@@ -80,7 +84,7 @@ func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) 
 
 func isListName(name string) bool { return strings.Contains(name, "-") }
 
-// acceptedBefore returns the files of a subdirectory that the computer has accepted before.
+// acceptedBefore returns the files of a subdirectory that the workstation has accepted before.
 func (r *reader) acceptedBefore(sub string) (all named) {
 	if was := r.previous.Chain; was != nil {
 		for _, name := range slices.Sorted(maps.Keys(was.Files)) {
@@ -92,7 +96,8 @@ func (r *reader) acceptedBefore(sub string) (all named) {
 	return all
 }
 
-// keep records a file that is in force. "present" has the digests of the checkout's files.
+// keep records that a file is in effect. If the directory no longer contains the file, that is, its digest is not in
+// "present", keep also marks it as lost so that Writer.Restore can write it back.
 func (r *reader) keep(name string, f teamlist.File, present map[teamlist.Digest]bool) {
 	r.next.Chain.Files[name] = f
 	if !present[f.Digest()] {
@@ -100,7 +105,8 @@ func (r *reader) keep(name string, f teamlist.File, present map[teamlist.Digest]
 	}
 }
 
-// pinnedList returns the list that a pin confirms, or nil. A fingerprint confirms the latest list that its key has signed.
+// pinnedList returns the member list that a pin identifies, or nil. The pin is either a list's digest, or a key's
+// fingerprint, which selects the latest list signed by that key.
 func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
 	for _, f := range lists {
 		if string(f.Digest()) != pin {
@@ -118,7 +124,8 @@ func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
 	return latest
 }
 
-// chainOf returns the lists of a team among the files, and an error or nil for each file. It returns nil without the first list.
+// chainOf builds the chain that starts at the member list whose digest is "identity". It also returns an error or nil
+// for each file. The chain is nil if that first list is not among the files.
 func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, []error) {
 	for _, f := range lists {
 		if f.Digest() != identity {
@@ -131,7 +138,9 @@ func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, 
 	return nil, nil
 }
 
-// chainStart returns the list from which a computer follows the chain, or nil if it has no reason to trust a chain.
+// chainStart returns the member list that this workstation already trusts, from which it verifies later lists. That is
+// the list it accepted last, the list that the user pinned, or the first list of an upgraded team. It returns nil if
+// there is none.
 func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
 	was := &r.previous.View
 	switch {
@@ -143,7 +152,8 @@ func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
 	return r.upgradeOf(lists)
 }
 
-// ErrOtherSide means that a pin names a list that is neither before nor after the accepted one.
+// ErrOtherSide means that the member list has forked, and the user's pin is on a different branch from the list that
+// this workstation accepted.
 var ErrOtherSide = errors.New("the pin is on a different branch of the forked member list")
 
 // readChain reads a directory whose lists form a chain.
@@ -207,7 +217,8 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 
 func chainListFile(s *teamlist.Signed) string { return uniqueName(listFile(s.Number), s.File) }
 
-// lastBeforeFork follows the chain from "start", and returns the last list before it forks (invariant 1).
+// lastBeforeFork follows the chain from "start" to the newest member list. If the chain forks, it stops at the last
+// list before the fork, because only a user may choose a branch (invariant 1).
 func lastBeforeFork(chain *teamlist.Chain, start *teamlist.Signed) *teamlist.Signed {
 	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.Signed) bool { return !chain.Follows(s.Digest, start.Digest) })
 	if base := chain.Base(later...); chain.Follows(base.Digest, start.Digest) {
@@ -228,7 +239,12 @@ func (v *View) setList(head *teamlist.Signed, chain *teamlist.Chain) {
 	}
 }
 
-// givenList returns the list that a computer sends to machines, or nil if the members' rights are unclear (invariant 4).
+// givenList chooses the member list that this workstation sends to machines. "head" is the list that it has accepted,
+// and "checkout" holds the lists that are in the directory now.
+//
+// Normally the answer is head. But the directory may have lost head, or contain a fork, and machines must not get a
+// right that the directory does not grant (invariant 4). givenList then returns a list that is safe either way, or nil
+// if there is none.
 func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist.Signed {
 	if checkout == nil {
 		return nil
@@ -238,16 +254,16 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 		last := sides[0]
 		switch {
 		case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return !head.Within(&s.Roster) }):
-			return head // somebody withholds a removal
+			return head // head only revokes rights, so someone may be hiding it
 		case len(sides) == 1 && chain.Follows(head.Digest, last.Digest) && last.Within(&head.Roster):
-			return last // the accepted list only adds, and may have been rejected
+			return last // head only adds rights, and the team may have reverted it on purpose
 		}
 		return nil
 	}
 	sides = withoutVoid(chain, head, sides)
 	switch {
 	case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return s.Digest == head.Digest }):
-		return nil // the computer has no side
+		return nil // head is not the tip of any branch
 	case len(sides) == 1 || !teamlist.HaveCommonAdmin(sides...):
 		return head
 	}
@@ -257,12 +273,14 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 	return head
 }
 
-// withoutVoid drops the sides of a fork that only removed keys have signed.
+// withoutVoid drops the branches of a fork that were written by keys that "head" has removed, or by administrators whom
+// those keys appointed.
 func withoutVoid(chain *teamlist.Chain, head *teamlist.Signed, sides []*teamlist.Signed) []*teamlist.Signed {
 	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.Signed) bool { return chain.IsVoid(head, s) })
 }
 
-// readAdditions puts the people into the view, and returns the additions that the checkout has.
+// readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
+// the addition files that it found in the directory.
 func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 	found := r.readAll(PeopleDir, func(string) bool { return true }, newRoom(additionsRoom, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
@@ -289,7 +307,9 @@ func additionFile(person string, f teamlist.File) string {
 	return uniqueName(personFile(person), f)
 }
 
-// peopleOf returns the members with the keys of "inForce", and with the computers that a full key of "inCheckout" has added.
+// peopleOf builds View.People. A member's SSH keys come from "inForce", which includes additions that were accepted
+// earlier. The workstations come only from "inCheckout", the files now in the directory, so that deleting a
+// workstation's file stops fleet from encrypting for it (invariant 4).
 func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 	for _, m := range inForce.Head.Members {
 		person := Person{Name: m.Name, Admin: m.Admin}
@@ -311,8 +331,8 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 	return people
 }
 
-// identifyChain describes the list that the pin confirms. Without such a list, it describes the latest list of the first
-// team in the directory.
+// identifyChain describes the member list that the pin identifies. If the pin matches none, it describes the latest
+// list of the first team that it finds in the directory.
 func identifyChain(dir, pin string) (Origin, bool) {
 	r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 	lists := r.readChainLists(&View{Anchor: pin}).files

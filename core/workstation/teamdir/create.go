@@ -25,7 +25,8 @@ fleet writes and signs the files, so do not edit or remove them. They contain no
 fleet only adds files, so a merge has no conflicts.
 `
 
-// Create begins a team whose only member is its administrator, with one computer. It returns the first list's pin.
+// Create writes the directory of a new team with "admin" as its only member. "workstation" is the public age key of the
+// administrator's workstation. Create returns the pin of the first member list.
 func Create(dir string, admin teamlist.Member, computer string, carrier teamlist.Carrier, key teamlist.SigningKey) (teamlist.Digest, error) {
 	list := teamlist.List{Team: rand.Text(), Number: 1, Carrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
 	keys, err := renewKeys(&list)
@@ -47,7 +48,7 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
-	if err := writeFile(dir, personFile(admin.Name), addition); err != nil { // no other checkout can choose this name
+	if err := writeFile(dir, personFile(admin.Name), addition); err != nil { // the team is new, so this fixed name cannot conflict
 		return "", err
 	}
 	to := target{dir: dir}
@@ -60,7 +61,8 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 	return first.Digest, writeNotice(dir)
 }
 
-// Upgrade writes the list that names a carrier. The caller then runs RemoveUnchained and Fence.
+// Upgrade writes the member list that marks the team as upgraded. That list names the carrier, which distributes the
+// directory: git or the depot. The caller must then run RemoveUnchained and Fence.
 func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.beginChain(carrier)
@@ -81,8 +83,9 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 	return w.target().writeList(next)
 }
 
-// beginChain gives a team a chain. Its first list takes over the members, and the keys and computers that they have added.
-// The writer signs the settings and the machines. The files of the released form go last, with RemoveUnchained.
+// beginChain converts a team from the old format, whose member lists form no chain (see Mode). The chain's first list
+// copies the members and everything that they added, and the writer re-signs the settings and all machines. The old
+// files stay until the caller runs RemoveUnchained.
 func (w Writer) beginChain(carrier teamlist.Carrier) error {
 	was := w.Accepted
 	list := teamlist.List{Team: was.View.List.Team, Number: was.View.List.Number + 1, Upgrades: was.View.ListDigest, Carrier: carrier, Roster: was.View.List.Roster}
@@ -113,7 +116,8 @@ func (w Writer) beginChain(carrier teamlist.Carrier) error {
 	return w.target().writeList(first)
 }
 
-// RemoveUnchained removes the files that an upgrade has replaced, and tells released programs why. It can be repeated.
+// RemoveUnchained deletes the old-format files after an upgrade, and leaves a notice that tells users of an older fleet
+// to update. It is safe to run again.
 func RemoveUnchained(dir string) error {
 	released := []string{SettingsFile}
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
@@ -141,7 +145,7 @@ func RemoveUnchained(dir string) error {
 	return writeNotice(dir)
 }
 
-// isReleased reports whether a file has the format of a team without a chain.
+// isReleased reports whether a file is in the old format, which teams used before member lists formed a chain.
 func isReleased(dir, name string) bool {
 	f, _ := readFile(dir, name, maxFile)
 	return slices.ContainsFunc([]string{KindList, KindMachine, KindKey, KindComputer}, func(kind string) bool {
@@ -150,12 +154,13 @@ func isReleased(dir, name string) bool {
 	})
 }
 
-// notice is written as the kind of a list. A fleet that knows no chain prints the unknown kind in its error, and so shows
-// this text.
+// notice is a message for users of a fleet that is too old to read the directory. writeNotice puts it in a member
+// list's "kind" field, because the old program quotes an unknown kind in its error.
 const notice = "that needs a newer fleet; update fleet on this computer"
 
-// writeNotice writes the first list that a released fleet looks for. It reads only a list that the list's own administrator
-// has signed, so a key is made for this one signature.
+// writeNotice writes a dummy member list containing the notice, under the file name that an older fleet reads first.
+// That program checks that the list is signed by one of its own administrators, so writeNotice invents an administrator
+// with a throwaway key.
 func writeNotice(dir string) error {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -179,8 +184,9 @@ func (k ownKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, k.signer, namespace)
 }
 
-// upgradeOf returns the first list of a chain that continues the accepted list of the released form, or nil. With several,
-// the computer needs a pin.
+// upgradeOf handles a workstation that accepted a team in the old format, which an administrator has since upgraded. It
+// returns the first member list of the new chain, provided that an administrator in the accepted list signed it. It
+// returns nil if there is no such list, or if there are several, in which case the user must choose one with a pin.
 func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.Signed) {
 	was := &r.previous.View
 	for _, f := range lists {

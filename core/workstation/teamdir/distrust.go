@@ -11,26 +11,30 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Distrust is the plan for a list that removes keys which a thief may have used.
+// Distrust is the plan for fleet team rm --distrust, which removes keys that may have been stolen. It says which of the
+// changes signed by those keys the team keeps, and which it discards.
 type Distrust struct {
 	Roster teamlist.Roster
-	// Lists has the lists that the keys have signed, and that stay as they are.
+	// Lists holds the member list changes that the stolen keys signed and that the plan keeps.
 	Lists []ListChange
-	// Adopted and Dropped describe the entries in force that the keys have signed or adopted.
+	// Adopted and Dropped describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
+	// those in Adopted, and discards those in Dropped.
 	Adopted, Dropped []string
-	// ChoseDepot means that the keys have chosen the team's depot, and the plan leaves it to the caller to keep or replace it.
+	// ChoseDepot is true if a stolen key signed the team's depot setting. The caller must decide whether to keep that
+	// depot.
 	ChoseDepot bool
 
 	keys    []string
-	adopts  []teamlist.Digest        // the earlier changes of stolen keys that the thief has removed
+	adopts  []teamlist.Digest        // changes from before the theft, signed by keys that the attacker later removed
 	without *Accepted                // the state without the dropped changes; nil if only links are dropped
-	earlier map[string]teamlist.File // the files that were in force before these
+	earlier map[string]teamlist.File // the files that were in effect at the time of the theft
 }
 
-// ListChange is a list, with the first of the lists that it follows.
+// ListChange pairs a member list (Next) with its predecessor (Was). For a merge, Was is the first of the merged lists.
 type ListChange struct{ Was, Next *teamlist.Signed }
 
-// PlanDistrust plans a removal that drops only the links and pins that the removed keys have chosen.
+// PlanDistrust plans the removal of stolen keys when the time of the theft is unknown. It discards the SSH links and
+// host key pins that those keys signed, and keeps their other changes. "roster" is the team without the keys.
 func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 	d := &Distrust{Roster: roster, keys: a.endingKeys(&roster)}
 	var adopted, dropped []part
@@ -50,9 +54,13 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 	return d
 }
 
-// PlanDistrustSince plans a removal that drops all that the removed keys have signed, if it has arrived after a time. That
-// includes their changes of the list, and the changes of the keys that they have added. A thief can replace one stolen
-// key by another, so no key returns that belongs to a person who leaves, or that has added a stolen key after that time.
+// PlanDistrustSince plans the removal of keys that were stolen at a known time. It discards everything signed by those
+// keys that reached this workstation after "since", including member list changes and the work of any keys that they
+// added.
+//
+// Undoing a list change normally restores the keys that it removed. But an attacker may have used stolen key A to add
+// key B, and then removed A. So a key is not restored if its owner is the member being removed, or if it added a stolen
+// key after "since".
 func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals, since, now time.Time) (d *Distrust, err error) {
 	d = &Distrust{}
 	if d.earlier, err = arrivals.inForceAt(a, since); err != nil {
@@ -60,7 +68,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	}
 	head := a.Chain.inForce.Head
 	isLate := func(s *teamlist.Signed) bool { return arrivals.isAfter(s.Digest, since) }
-	var hidden []string // stolen keys that an earlier list has removed
+	var hidden []string // stolen keys that are already gone from the member list
 	isStolen := func(key string) bool {
 		return (roster.IsFormer(key) && !head.IsFormer(key)) || slices.Contains(hidden, key)
 	}
@@ -93,7 +101,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	isDropped := func(c acceptedChange) bool {
 		return slices.Contains(d.keys, c.Signer) && arrivals.isAfter(c.Digest, since)
 	}
-	for _, c := range a.Chain.parts { // a thief can also sign with a key of her own, remove it, and adopt its changes
+	for _, c := range a.Chain.parts { // the attacker may have signed with a new key, then removed it and adopted its changes
 		if d.vouchesFor(c) && d.Roster.IsFormer(c.Signer) && !slices.Contains(d.keys, c.Signer) {
 			d.keys = append(d.keys, c.Signer)
 		}
@@ -116,7 +124,8 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	return d, nil
 }
 
-// adoptEarlier keeps what removed keys had vouched for before the theft. The thief's own adoption of it is dropped.
+// adoptEarlier keeps the changes that "keys" signed or adopted before the theft. The attacker removed these keys and
+// adopted their changes, and the plan discards that adoption, so it must adopt them again.
 func (d *Distrust) adoptEarlier(before *Accepted, keys []string) {
 	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.by) })
 	for _, p := range parts {
@@ -127,7 +136,7 @@ func (d *Distrust) adoptEarlier(before *Accepted, keys []string) {
 	d.Adopted = append(d.Adopted, before.describe(parts)...)
 }
 
-// adds reports whether the list has a new key that matches.
+// adds reports whether the change adds a key for which "matches" returns true.
 func (c ListChange) adds(matches func(fingerprint string) bool) bool {
 	before := c.Was.Keys()
 	return slices.ContainsFunc(c.Next.Keys(), func(key teamlist.Key) bool {
@@ -138,7 +147,8 @@ func (c ListChange) adds(matches func(fingerprint string) bool) bool {
 
 func (d *Distrust) vouchesFor(c acceptedChange) bool { return slices.Contains(d.keys, c.by) }
 
-// endingKeys returns the keys that may sign entries now, and may not under the next roster.
+// endingKeys returns the full keys that lose the right to sign changes when "next" becomes the member list. That
+// includes keys that were added with one of them.
 func (a *Accepted) endingKeys(next *teamlist.Roster) (keys []string) {
 	isFull := hasFullKey(next)
 	for _, key := range a.Chain.inForce.Keys {
@@ -160,7 +170,8 @@ func (a *Accepted) listsWhere(matches func(*teamlist.Signed) bool) (changes []Li
 	return changes
 }
 
-// Distrust carries out a plan. Like ReplaceList, it writes the list last.
+// Distrust carries out a plan. It writes the member list last, so that the user can repeat an interrupted command (see
+// ReplaceList).
 func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 	if err := w.checkRoster(&d.Roster); err != nil {
 		return Replaced{}, err
@@ -171,7 +182,7 @@ func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 		if present, _ := readFile(v.Dir, name, maxChange); filepath.Dir(name) == PeopleDir || slices.Equal(present, f) {
 			continue
 		}
-		if err := writeFile(v.Dir, name, f); err != nil { // the thief has removed what she has replaced
+		if err := writeFile(v.Dir, name, f); err != nil { // restore an older file that the attacker deleted
 			return Replaced{}, err
 		}
 	}

@@ -1,51 +1,62 @@
-// Package teamdir defines, verifies and writes the files of a team's directory, and what a computer accepts of them.
+// Package teamdir reads, verifies and writes a team's directory: the signed files that its members share.
+//
+// Each workstation has a copy of the directory, called its checkout. Git or the depot (the "carrier") keeps the copies in
+// sync, and neither is trusted. Read therefore verifies the checkout against what the workstation accepted last time, and
+// returns the new accepted state. A Writer adds files.
 //
 // # Format
 //
-//	members/    the lists (teamlist.List)
-//	people/     the keys and computers that members have added (teamlist.Addition)
-//	machines/   changes of the machines' entries (change)
-//	settings/   changes of the settings, and invitations
-//	images/     changes that record and retire disk images
-//	keys/       the team's private age keys, each sealed for one computer
+//	members/    the member lists (teamlist.List)
+//	people/     the SSH keys and workstations that members added for themselves (teamlist.Addition)
+//	machines/   changes to machines' entries (change)
+//	settings/   changes to the team's settings, and invitations
+//	images/     changes that record or retire disk images
+//	keys/       the team's private age keys, each encrypted for one workstation
 //
-// A file's name ends with a digest of its content, and proves nothing. fleet only adds files, so git can merge any two
-// checkouts. Line ends do not count.
+// fleet only adds files, and each name ends with a digest of the content, so git can merge any two checkouts. Trust comes
+// from a file's signature, never from its name. Line endings are ignored.
+//
+// A change is valid only while its signer is in the team. An administrator who removes a member therefore "adopts" that
+// member's changes, by signing a list of their digests.
 //
 // # Invariants
 //
-// Somebody who can only change the files can withhold a change, and nothing else (R46).
+// An attacker who can edit the files, but has no member's key, can only withhold changes (R46).
 //
-//  1. A computer accepts only a descendant of the list that it has accepted, or of its pin. It never chooses a side of a
-//     fork by itself.
-//  2. A change counts only while its signer is a full key of the team, or an administrator has adopted it. The plane and
-//     the depot need an administrator.
-//  3. A computer keeps what it has accepted. A file that is missing, invalid or older changes nothing.
-//  4. A computer gives machines no right that its checkout lacks, and seals nothing for a computer that it lacks.
-//  5. No file is parsed before its signature has shown that a key of the team has written it.
-//  6. The files that a computer holds in memory have a limited total, in which no other key displaces a member's file.
-//  7. A retirement, a deletion or a label's removal that a computer has accepted outlasts its signer, unless an
-//     administrator has dropped that key's changes.
+//  1. A workstation accepts a member list only if it descends from the list that it accepted before, or from the user's
+//     pin. At a fork, it never picks a branch by itself.
+//  2. A change is valid only while its signer is a full key of the team, or an administrator has adopted it. Only an
+//     administrator can change the team's plane or depot.
+//  3. A workstation keeps what it has accepted, even if the file is later deleted, damaged or rolled back.
+//  4. A workstation sends machines no right that its checkout does not grant, and encrypts only for the workstations that
+//     are in its checkout. Reverting an unwanted addition in git therefore stops it from spreading.
+//  5. A file is parsed only after its signature shows that one of the team's keys wrote it.
+//  6. The files held in memory have a size limit, and files signed by other keys cannot crowd out a member's files.
+//  7. Once a workstation has accepted that an image was retired, a machine deleted or a label removed, that stays in effect
+//     after the signer leaves the team, unless an administrator distrusts the signer's key.
 //
-// A computer that has accepted nothing yet cannot notice that the directory ends early, after its pin. It then believes
-// that list, and with it the people who have left since.
+// A new workstation cannot tell if member lists after its pin are being withheld. It trusts the last list that it sees,
+// including any members who have since been removed.
 //
 // # The depot as the carrier
 //
-// A Mirror does what people do with git. The depot is trusted no more than a repository, so the rules above still decide.
+// A Mirror does the equivalent of git pull and git push with the depot. The invariants above still apply.
 //
-//  8. Changes travel sealed for the list's DirectoryKey, which a removal replaces. Members get it through the team's key,
-//     and invitations through an envelope. No computer seals a change again under an earlier key than it came with.
-//  9. A computer uploads only what it has written or fetched, and the lists that these follow. A file is in the Outbox
-//     before it is in the directory, and leaves the outbox after the ledger has it. A crash can only repeat an upload.
-//  10. A fetched file has a name that its content decides, so it replaces no other file. Their total is limited.
-//  11. A machine gets no list before the depot has it, unless that list or a later one takes a right away. Colleagues
-//     cannot publish while a machine has a list that they cannot fetch, and only a removal is worth that.
+//  8. Changes are encrypted for the member list's DirectoryKey, which is replaced when a member is removed. Members decrypt
+//     its private half with the team's key, and invited users and jobs get it through their invitation. A workstation never
+//     re-encrypts a change for an older key than it arrived with, because a removed member may hold that key.
+//  9. A workstation uploads only files that it wrote or fetched, and the member lists that precede them. A new file enters
+//     the Outbox before the directory, and leaves the outbox only after its upload is recorded. A crash can therefore
+//     repeat an upload, but not lose one.
+//  10. A fetched file's name must match its content, so it cannot overwrite another file. The total size is limited.
+//  11. Machines get a member list only after the depot has it, because colleagues cannot publish while a machine has a
+//     list that they cannot fetch. The exception is urgent: if that list or a later one revokes a right, it goes out at once.
 //
 // # Teams without a chain
 //
-// The files unchained*.go have the form that released programs write: members/NUMBER, plane, machines/ID and people/NAME,
-// each a TOML text with its signature. Only computers verify these lists. Writer.Upgrade converts such a directory.
+// Older versions of fleet wrote a simpler format, which unchained*.go still supports: members/NUMBER, plane, machines/ID
+// and people/NAME, each holding signed TOML. Only workstations verify those member lists; machines do not.
+// Writer.Upgrade converts such a directory.
 //
-// The package knows neither planes nor where a computer stores what it has accepted.
+// This package knows nothing about planes, or about where a workstation stores its accepted state.
 package teamdir

@@ -20,19 +20,25 @@ const (
 	maxChange = 16 << 20
 )
 
-// change sets parts of the settings and of any number of machines, with one signature. Its Team is the team's identity.
-// The latest change of each part is in force, so changes of different parts never displace each other.
+// change is a signed file that updates the team's settings or any number of machines.
+//
+// It lists the parts that it sets, such as a machine's name, its link or one label. For each part, the latest change
+// wins. So if one member renames a machine while another labels it, both changes take effect. Header.Team is the digest
+// of the team's first member list.
 type change struct {
 	Header
-	// Adopts has the digests of changes whose signer has left. They count as if this change's signer had signed them.
+	// Adopts lists the digests of changes by members who are leaving the team. Those changes stay valid, as if this
+	// change's signer had signed them.
 	Adopts   []teamlist.Digest `toml:"adopts,omitempty" json:"adopts,omitempty"`
 	Settings *settingsChange   `toml:"settings,omitempty" json:"settings,omitempty"`
 	Machines []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
-	// Images is not stored with an accepted change, because released programs reject unknown fields.
+	// Images is left out of the JSON state file, because older versions of fleet reject unknown fields there. Read
+	// parses it from the signed file each time.
 	Images []Image `toml:"image,omitempty" json:"-"`
-	// Distrusts has the keys whose lapsed changes keep no removal in force. It is not stored either.
+	// Distrusts lists stolen keys. Deletions and label removals normally outlast their signer (see removals.go), but
+	// not if the signer is listed here. Like Images, it is left out of the JSON state file.
 	Distrusts []string `toml:"distrusts,omitempty" json:"-"`
-	// Invitations is not stored either.
+	// Like Images, Invitations is left out of the JSON state file.
 	Invitations []Invitation `toml:"invitation,omitempty" json:"-"`
 }
 
@@ -46,26 +52,28 @@ type machineChange struct {
 	Machine
 }
 
-// The parts of the settings, and of a machine.
+// The names of the parts that a change can set independently: first those of the settings, then those of a machine.
 const (
 	partPlane  = "plane"
 	partDepot  = "depot"
 	partLogins = "logins"
 
 	partName    = "name"
-	partLink    = "link" // with the pins
+	partLink    = "link" // includes the host key pins
 	partKey     = "key"
 	partDeleted = "deleted"
-	partAddress = "address" // with all fields that are in no other part
-	partLabel   = "label "  // the label's key follows
+	partAddress = "address" // the encryption key, and any field that no other part covers
+	partLabel   = "label "  // a prefix, as in "label env"
 
-	partDistrusted = "distrusted" // of a key
+	partDistrusted = "distrusted" // marks an SSH key as stolen
 )
 
-// part is one part of one machine, image or key, or of the settings if "machine" is empty.
+// part identifies one value that a change can set, such as one machine's name. Despite its name, "machine" can also
+// hold an image's key or an SSH key's fingerprint. It is empty for the team's settings.
 type part struct{ machine, name string }
 
-// needsAdmin reports whether a change sets the plane or the depot, distrusts a key, or invites a limited one.
+// needsAdmin reports whether only an administrator may sign the change. That is so if it sets the plane or depot,
+// distrusts a key, or invites a limited key.
 func (c *change) needsAdmin() bool {
 	if slices.ContainsFunc(c.Invitations, Invitation.isLasting) {
 		return true
@@ -113,7 +121,7 @@ func (m *Machine) copyLabel(from *Machine, name string) {
 	key, isLabel := strings.CutPrefix(name, partLabel)
 	value, has := from.Labels[key]
 	switch {
-	case !isLabel: // a part of a later version
+	case !isLabel: // ignore a part that a newer fleet defines
 	case !has:
 		delete(m.Labels, key)
 	case m.Labels == nil:
@@ -123,7 +131,7 @@ func (m *Machine) copyLabel(from *Machine, name string) {
 	}
 }
 
-// changeOf returns the parts in which "next" differs from "was". Parts is empty if there are none.
+// changeOf returns the change that turns "was" into "next". Its Parts field is empty if they are equal.
 func changeOf(was, next Machine) machineChange {
 	all := []string{partName, partLink, partKey, partAddress, partDeleted}
 	if next.Deleted {
@@ -190,7 +198,7 @@ func (c *change) check(identity teamlist.Digest) error {
 	return checkSettings(&s)
 }
 
-// acceptedChange is a change whose signature is correct.
+// acceptedChange is a change file with a valid signature. countedChanges decides whether the signer is authorized.
 type acceptedChange struct {
 	Digest teamlist.Digest `json:"digest"`
 	Signer string          `json:"signer"` // a fingerprint
@@ -198,17 +206,17 @@ type acceptedChange struct {
 
 	name string
 	file teamlist.File
-	by   string // the key that vouches for it now: its signer, or one that has adopted it
+	by   string // the key that makes it valid: its signer, or the administrator who adopted it
 
-	wasAccepted bool // before this pass
-	lapsed      bool // only its removals count
+	wasAccepted bool // an earlier Read accepted it
+	lapsed      bool // its signer is no longer authorized, so only its removals apply (see removals.go)
 }
 
 func inSequence(a, b acceptedChange) int {
 	return cmp.Or(cmp.Compare(a.Value.List, b.Value.List), cmp.Compare(a.Value.Number, b.Value.Number), cmp.Compare(a.Digest, b.Digest))
 }
 
-// readChanges puts the settings and the machines into the view.
+// readChanges applies all valid changes in order, to compute the team's settings, machines and images.
 func (r *reader) readChanges() {
 	chain := r.next.Chain
 	chain.Superseded = map[string]bool{}
@@ -251,7 +259,7 @@ func (r *reader) readChanges() {
 	}
 	chain.Changes = map[string]acceptedChange{}
 	for _, c := range counted {
-		if !inForce[c.Digest] && c.lapsed { // an adoption can still arrive
+		if !inForce[c.Digest] && c.lapsed { // not superseded for good, because an administrator may still adopt it
 			continue
 		}
 		if !inForce[c.Digest] && len(c.Value.Adopts) == 0 {
@@ -267,7 +275,9 @@ func sameKeys(a, b []Person) bool {
 	return slices.EqualFunc(a, b, func(a, b Person) bool { return slices.Equal(a.Keys, b.Keys) })
 }
 
-// signedChanges returns the accepted changes, and the checkout's files with a correct signature, which it does not parse.
+// signedChanges returns the changes that were accepted earlier, plus the new files in the directory that a current or
+// former member signed. It does not parse the new files. "present" holds the digests of the changes that are in the
+// directory now.
 func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
 	known := map[teamlist.Digest]teamlist.File{}
 	if was := r.previous.Chain; was != nil {
@@ -276,7 +286,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 			c.file = was.Files[name]
 			c.wasAccepted = true
 			if filepath.Dir(name) != MachinesDir {
-				c.Value = change{} // parseChange reads the fields again that are not stored
+				c.Value = change{} // the state file omits some fields, so make parseChange parse the file again
 			}
 			signed = append(signed, c)
 			known[c.Digest] = c.file
@@ -291,7 +301,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		}
 		for _, name := range found {
 			name = filepath.Join(sub, name)
-			if r.next.Chain.Superseded[name] && sub == MachinesDir { // older programs wrongly mark images and invitations as superseded
+			if r.next.Chain.Superseded[name] && sub == MachinesDir { // only for machines: an older fleet wrongly marks images and invitations as superseded
 				continue
 			}
 			f, err := readFile(r.dir, name, maxChange)
@@ -325,7 +335,8 @@ func (r *reader) hasCounted(fingerprint string) bool {
 	return key != nil || r.next.View.List.IsFormer(fingerprint)
 }
 
-// countedChanges parses and returns the changes that a full key has signed, or that an administrator has adopted (invariant 2).
+// countedChanges parses and returns the valid changes: those that a current full key signed, or that an administrator
+// adopted (invariant 2).
 func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChange) {
 	head := r.next.Chain.inForce.Head
 	adopters := map[teamlist.Digest]string{}
@@ -345,14 +356,15 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 		case !r.counts(c.by) || !r.parseChange(&c):
 		case head.IsAdmin(c.by) || !c.Value.needsAdmin():
 			counted = append(counted, c)
-		case c.Value.List == head.Number: // an earlier one can be from the signer's time as an administrator
+		case c.Value.List == head.Number: // do not report older changes, whose signer may have been an administrator then
 			r.refuse(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
 		}
 	}
 	return counted
 }
 
-// parseChange reports whether the change is valid under the list in force. It refuses a file only once.
+// parseChange parses a change if necessary, and reports whether it is well formed and was signed under a member list
+// that this workstation has. It reports a bad file as a problem only on the first call.
 func (r *reader) parseChange(c *acceptedChange) bool {
 	if c.file == nil {
 		return false
@@ -396,7 +408,7 @@ func (r *reader) applyChange(c acceptedChange) {
 		m.Value.ID = changed.ID
 		m.Signer = cmp.Or(c.by, m.Signer)
 		for _, name := range changed.Parts {
-			if name != partDeleted || changed.Deleted { // a plane never uses an ID again
+			if name != partDeleted || changed.Deleted { // a deletion is final, because the plane never reuses an ID
 				m.Value.copyPart(&changed.Machine, name)
 				chain.parts[part{changed.ID, name}] = c
 			}

@@ -9,9 +9,11 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Older command lines must refuse an upgraded team, while older machines must follow its lists. The lists therefore keep
-// their form, and only their files differ: the signature has another first line, so an older fleet finds no list in the
-// directory. It then prints the file's name, which says why.
+// After a team is upgraded, an older fleet must refuse its directory, which it would misread. Older agents, however,
+// must still accept the team's member lists, so the signed text cannot change.
+//
+// Instead, the copy on disk is "fenced": its signature block gets a different first line, which an older fleet cannot
+// parse. That fleet's error names the file, and the suffix of the name tells the user to update.
 const (
 	fencedSuffix    = ".needs-a-newer-fleet"
 	fencedSignature = "-----BEGIN SSH SIGNATURE OF AN UPGRADED TEAM-----\n"
@@ -25,7 +27,8 @@ func fencedName(name string) string {
 	return name + fencedSuffix
 }
 
-// fenced returns the name and the content that a file has in the directory of an upgraded team.
+// fenced returns the name and content under which an upgraded team stores a file. It changes only member lists, so that
+// an older fleet cannot read them.
 func fenced(name string, f teamlist.File) (string, []byte) {
 	if filepath.Dir(name) == ListsDir {
 		f = bytes.Replace(f, []byte(signatureBegins), []byte(fencedSignature), 1)
@@ -33,7 +36,7 @@ func fenced(name string, f teamlist.File) (string, []byte) {
 	return fencedName(name), f
 }
 
-// unfenced undoes what fenced does to the content.
+// unfenced restores the standard first line of a signature that fenced replaced.
 func unfenced(content []byte) teamlist.File {
 	if !bytes.Contains(content, []byte(fencedSignature)) {
 		return content
@@ -41,7 +44,8 @@ func unfenced(content []byte) teamlist.File {
 	return bytes.Replace(content, []byte(fencedSignature), []byte(signatureBegins), 1)
 }
 
-// Fence hides the lists from before an upgrade from older command lines. It can be repeated.
+// Fence rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise that fleet
+// would keep using the outdated lists. It is safe to run again.
 func Fence(dir string) error {
 	found, err := names(dir, ListsDir)
 	for _, name := range found {
@@ -51,7 +55,7 @@ func Fence(dir string) error {
 		name = filepath.Join(ListsDir, name)
 		f, err := readFile(dir, name, teamlist.MaxFile)
 		if err != nil {
-			continue // no fleet reads it
+			continue // an older fleet cannot read it either
 		}
 		if err := (target{dir: dir, upgraded: true}).write(name, f); err != nil {
 			return err

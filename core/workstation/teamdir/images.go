@@ -12,16 +12,18 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// ImagesDir has the changes that record and retire disk images. Released programs do not read it.
+// ImagesDir holds the changes that record and retire disk images. Older versions of fleet ignore it.
 const ImagesDir = "images"
 
-// The parts of an image. A retirement is a part of its own, so that no later change undoes it.
+// The parts of an image that a change can set. Retirement is separate, so that recording the image again cannot undo
+// it.
 const (
 	partImage   = "image"
 	partRetired = "retired"
 )
 
-// Image is the record of a disk image whose copies can ask for approval (R7). Several images can have one name.
+// Image is the team's record of a disk image. Machines that boot from the image ask to join, and a member approves them
+// (R7). Several images can share a name.
 type Image struct {
 	Key     machinekey.Public `toml:"key"` // verifies requests, and identifies the image
 	Name    string            `toml:"name"`
@@ -38,9 +40,10 @@ func (i *Image) check() error {
 	return nil
 }
 
-// Open returns what opens the requests of the image's copies. It reports false unless one of the private keys fits.
+// Open decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
+// of machines that boot from the image. It returns false if none of the keys works.
 func (i *Image) Open(teamKeys []*depot.Key) (join.Image, bool) {
-	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // no key opens a damaged value
+	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {
 			return join.Image{Seal: secret.Of(string(seal)), Signing: i.Key}, true
@@ -72,7 +75,7 @@ func (w Writer) AddImage(name, by string, image join.Image, now time.Time) error
 	return w.writeChange(change{Header: w.nextHeader(), Images: []Image{record}})
 }
 
-// RetireImages retires accepted images for ever.
+// RetireImages marks images as retired. This cannot be undone.
 func (w Writer) RetireImages(images []Image) error {
 	c := change{Header: w.nextHeader()}
 	for _, image := range images {

@@ -11,17 +11,19 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// InvitationLife is how long the invitation of a person works.
+// InvitationLife is how long an invitation for a full key stays valid.
 const InvitationLife = 7 * 24 * time.Hour
 
 // partInvitation is stored for each SSH key, so a new invitation replaces the key's previous invitation.
 const partInvitation = "invitation"
 
-// Invitation records the age key of an invitation's file, so that each member can seal later keys for it.
+// Invitation records the public half of the age key inside an invitation file. When the team's keys change, any member
+// can then encrypt the new keys for that invitation, so that it keeps working.
 type Invitation struct {
-	For    string `toml:"for"`    // the fingerprint of the only key that the depot serves
+	For    string `toml:"for"`    // the fingerprint of the SSH key that may use the invitation
 	Reader string `toml:"reader"` // the public age key
-	// Until is zero for the file of a limited key, which lasts, and never opens the team's key.
+	// Until is when the invitation expires. It is zero for a limited key, whose invitation is reusable and never gives
+	// access to the team's private key.
 	Until time.Time `toml:"until,omitempty"`
 }
 
@@ -35,7 +37,7 @@ func (i Invitation) check() error {
 	return nil
 }
 
-// Invite records an invitation for keys of the team.
+// Invite records an invitation for the given SSH keys. "reader" is the public half of the invitation's age key.
 func (w Writer) Invite(keys []Key, reader string, now time.Time) error {
 	c := change{Header: w.nextHeader()}
 	for _, key := range keys {
@@ -48,7 +50,8 @@ func (w Writer) Invite(keys []Key, reader string, now time.Time) error {
 	return w.writeChange(c)
 }
 
-// CloseInvitation records that an invitation is used, so that no member seals a later key for it, whatever the depot says.
+// CloseInvitation marks an invitation as used, so that members stop encrypting new keys for it. The depot tracks this
+// too, but is not trusted.
 func (w Writer) CloseInvitation(reader string, now time.Time) error {
 	c := change{Header: w.nextHeader()}
 	for _, i := range w.Accepted.openInvitations(now) {
@@ -63,8 +66,8 @@ func (w Writer) CloseInvitation(reader string, now time.Time) error {
 	return w.writeChange(c)
 }
 
-// openInvitations returns the invitations that are still valid. A person's invitation ends when its signer leaves, because
-// the signer may have kept a copy.
+// openInvitations returns the invitations that are still valid. An invitation for a full key becomes invalid when the
+// member who created it leaves, because that member may have kept a copy of the file.
 func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 	isFull := func(fingerprint string) bool {
 		_, key := a.View.Holder(fingerprint)
@@ -97,8 +100,11 @@ func (a *Accepted) JobReader(fingerprint string, now time.Time) string {
 	return ""
 }
 
-// envelopes returns an envelope for each open invitation that is not among "served". It returns none unless the ring has the
-// team's present key.
+// envelopes returns, for each valid invitation, the private keys that its holder needs, encrypted for the invitation's
+// age key. Full keys get the team's keys, and limited keys get only the directory's keys.
+//
+// It skips the invitations in "served", for which the depot already has an envelope. It returns nothing if this
+// workstation does not have the team's current key.
 func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.Envelope, _ error) {
 	for _, i := range a.openInvitations(now) {
 		name := depot.InvitationName(i.Reader)
@@ -122,7 +128,7 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 	return envelopes, nil
 }
 
-// WasInvited reports whether the directory records an invitation for a key, also one that has ended.
+// WasInvited reports whether the directory records an invitation for a key, including a used or expired one.
 func (a *Accepted) WasInvited(fingerprint string) bool {
 	_, found := a.Chain.parts[part{fingerprint, partInvitation}]
 	return found

@@ -13,8 +13,10 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// KeyBackup has the team's private keys, sealed for the SSH key of its only administrator. Anybody can encrypt for a
-// public key, so the same SSH key signs the backup. A new computer can therefore trust its pin.
+// KeyBackup holds the team's private keys, encrypted for the SSH key of the team's only administrator.
+//
+// Anyone could encrypt a fake backup for a public key, so the administrator also signs it with that SSH key. A new
+// workstation checks the signature, and can then trust Pin.
 type KeyBackup struct {
 	Kind   string          `json:"kind"`
 	Team   string          `json:"team"`
@@ -25,7 +27,8 @@ type KeyBackup struct {
 
 const kindKeyBackup = "key-backup"
 
-// KeyBackupEnvelope returns the name of the depot.Envelope that has a key backup.
+// KeyBackupEnvelope returns the name under which the depot stores a key backup. The depot treats a backup like an
+// invitation's depot.Envelope.
 func KeyBackupEnvelope() string { return depot.InvitationName(kindKeyBackup) }
 
 // CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
@@ -35,7 +38,7 @@ func CanSealFor(key Key) bool {
 	return err == nil
 }
 
-// SignKeyBackup returns the backup of a team's private keys for the signing key.
+// SignKeyBackup encrypts the team's private keys for an SSH key, and signs the result with the same key.
 func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (teamlist.File, error) {
 	public, err := key.PublicKey()
 	if err != nil {
@@ -64,7 +67,8 @@ func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (tea
 	return teamlist.Sign(append(text, '\n'), key)
 }
 
-// VerifyKeyBackup returns nil unless a file is a backup of this team, signed by the key with this fingerprint.
+// VerifyKeyBackup parses a key backup. It returns nil unless the backup belongs to this team and was signed by the key
+// with this fingerprint.
 func VerifyKeyBackup(f teamlist.File, team, fingerprint string) *KeyBackup {
 	if len(f) > maxEnvelope {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// keyRing finds private keys by their public keys. It decrypts them only on demand, because each removal adds a key. A
-// private key is checked against its public key, so its source need not be trusted.
+// keyRing looks up the team's private age keys by public key. Every removal of a member adds a key, so there can be
+// many, and the ring decrypts them only on demand. It checks each private key against the public key, so the encrypted
+// files need not be trusted.
 type keyRing struct {
 	dir    string
 	known  map[string]*depot.Key  // by tag
@@ -19,8 +20,8 @@ type keyRing struct {
 }
 
 type sealedKey struct {
-	name, reader string // the reader is a tag
-	content      []byte // nil for a file of the directory
+	name, reader string // reader is the tag of the key that can decrypt it
+	content      []byte // nil means that it must be read from the directory
 }
 
 func newKeyRing(dir string, known []*depot.Key) *keyRing {
@@ -28,7 +29,7 @@ func newKeyRing(dir string, known []*depot.Key) *keyRing {
 	for _, key := range known {
 		r.known[tag(key.Reader())] = key
 	}
-	found, _ := names(dir, KeysDir) // the ring then lacks the keys
+	found, _ := names(dir, KeysDir) // on an error, find returns nil for these keys
 	for _, name := range found {
 		r.offer(filepath.Join(KeysDir, name), nil)
 	}
@@ -44,7 +45,7 @@ func (r *keyRing) offer(name string, content []byte) {
 // find returns the private key for a public key, or nil.
 func (r *keyRing) find(public string) *depot.Key {
 	for _, sealed := range r.sealed[tag(public)] {
-		r.open(sealed.reader) // the directory's key is sealed for the team's
+		r.open(sealed.reader) // the directory's key is encrypted for the team's key, so decrypt that first
 	}
 	r.open(tag(public))
 	if key := r.known[tag(public)]; key != nil && key.Reader() == public {
@@ -53,7 +54,8 @@ func (r *keyRing) find(public string) *depot.Key {
 	return nil
 }
 
-// open decrypts the key with this tag, if a known key can. It tries each file once.
+// open tries to decrypt the private key with the tag "wanted", using the keys that the ring already knows. It tries
+// each encrypted copy at most once.
 func (r *keyRing) open(wanted string) {
 	var untried []sealedKey
 	for _, sealed := range r.sealed[wanted] {
@@ -66,7 +68,7 @@ func (r *keyRing) open(wanted string) {
 			break
 		}
 		if sealed.content == nil {
-			sealed.content, _ = readFile(r.dir, sealed.name, maxSealedKey) // it then opens nothing
+			sealed.content, _ = readFile(r.dir, sealed.name, maxSealedKey) // an unreadable file fails to decrypt below
 		}
 		if key := openSealedKey(sealed.content, reader); key != nil && tag(key.Reader()) == wanted {
 			r.known[wanted] = key
@@ -92,10 +94,10 @@ func formatKeys(keys []*depot.Key) (text []byte) {
 	return text
 }
 
-// maxEnvelope is the maximum size of a result of formatKeys, in bytes.
+// maxEnvelope limits the size, in bytes, of the private keys in an invitation's envelope or a key backup.
 const maxEnvelope = 1 << 20
 
-// parseKeys skips what is not a key.
+// parseKeys parses the output of formatKeys, and skips anything that is not a private key.
 func parseKeys(text []byte) (keys []*depot.Key) {
 	for line := range strings.FieldsSeq(string(text[:min(len(text), maxEnvelope)])) {
 		if key, err := depot.ParseKey(secret.Of(line)); err == nil {

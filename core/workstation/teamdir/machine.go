@@ -17,28 +17,31 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Machine says how the team reaches one machine.
+// Machine is the team's entry for one machine: its name, labels, keys and SSH link.
 type Machine struct {
 	Header
 	ID   string `toml:"id" json:"id"`
 	Name string `toml:"name,omitempty" json:"name,omitempty"`
-	// Deleted replaces the file's removal, which would carry no signature.
+	// Deleted marks a deleted machine. Simply removing the entry's file would not work, because a missing file has no
+	// signature.
 	Deleted bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
-	Address string `toml:"address,omitempty" json:"address,omitempty"` // for orders
+	Address string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key for the machine's orders
 	// Key is the machine's signing key. Only a team with a chain has it.
 	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
-	// Labels are those that people have set. Only a team with a chain has them.
+	// Labels holds the labels that members signed. Only a team with a chain records them.
 	Labels map[string]string `toml:"labels,omitempty" json:"labels,omitempty"`
-	// JoinAddress and JoinKey are the public one-time keys in the machine's admission file. They count until
-	// Address is set. Only a team with a chain has them.
+	// JoinAddress and JoinKey are the public halves of the one-time encryption key and signing key in the machine's
+	// admission file. fleet uses them until it learns the machine's own encryption key, Address. Only a team with a
+	// chain records them.
 	JoinAddress string            `toml:"join_address,omitempty" json:"join_address,omitempty"`
 	JoinKey     machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
 	Link        *Link             `toml:"link,omitempty" json:"link,omitempty"`
 	Pins        []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
-// Link is an SSH destination that needs nobody's SSH configuration. It has a fixed set of options, because an arbitrary
-// option can run a program or read a file.
+// Link is an SSH destination that works for every member, regardless of their SSH configuration. It supports only a
+// fixed set of options, because arbitrary SSH options would let one member run programs or read files on another's
+// workstation.
 type Link struct {
 	Host         string `toml:"host" json:"host"`
 	Port         int    `toml:"port,omitzero" json:"port,omitempty"`
@@ -56,7 +59,7 @@ type Link struct {
 	Manager    string `toml:"service_manager" json:"service_manager"`
 }
 
-// Sudo reports whether each person logs in to an account of their own, and reaches Account through sudo.
+// Sudo reports whether each user logs in to their own account on the host, and then reaches Account through sudo.
 func (l *Link) Sudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoMark) }
 
 // Pin is the host key of an SSH server.
@@ -70,8 +73,9 @@ func (l *Link) transport() sshconfig.Transport {
 	return sshconfig.Transport{Name: l.Transport, Options: l.TransportOptions}
 }
 
-// Program describes what the link runs on a person's computer: its ProxyCommand, or its transport with all options. It is
-// empty if the link runs nothing. Links that pass Check have the same text only if they run the same.
+// Program describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin with all
+// options. It is empty if the link runs nothing. Users approve this text, so two valid links produce the same text only
+// if they run the same thing.
 func (l *Link) Program() string {
 	if l.Transport == "" {
 		return l.ProxyCommand
@@ -83,7 +87,7 @@ func (l *Link) Program() string {
 	return text
 }
 
-// Destination returns the link as an argument and flags of ssh.
+// Destination converts the link to an ssh destination and flags.
 func (l *Link) Destination() (string, sshconfig.Flags) {
 	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().Pairs()}
 	if l.HostKeyAlias != "" {
@@ -96,7 +100,7 @@ func (l *Link) Destination() (string, sshconfig.Flags) {
 	if strings.Contains(host, ":") {
 		host = "[" + host + "]"
 	}
-	if l.Port != 0 && l.Port != 22 { // lists of links show only the destination
+	if l.Port != 0 && l.Port != 22 { // put the port in the destination, because listings do not show flags
 		host += ":" + strconv.Itoa(l.Port)
 		flags.Port = 0
 	}
@@ -106,13 +110,14 @@ func (l *Link) Destination() (string, sshconfig.Flags) {
 	return l.Account + "@" + host, flags
 }
 
-// isWord reports whether a text is safe in a shell. ssh puts names into a person's own ProxyCommand without quotes.
+// isWord reports whether text is safe to use unquoted in a shell. This matters because ssh substitutes host and account
+// names into the user's own ProxyCommand without quoting them.
 func isWord(text string) bool {
 	matches, _ := regexp.MatchString(`^[\w\[][\w.:@\[\]-]*$`, text)
 	return matches
 }
 
-// Check returns an error if a computer must not use the link.
+// Check returns an error if the link is malformed or unsafe to use.
 func (l *Link) Check() error {
 	words := []string{l.Host, l.Account, l.Scope, l.Manager}
 	if l.Jump != "" {
@@ -146,7 +151,7 @@ func (l *Link) Check() error {
 	return nil
 }
 
-// Check returns an error if a computer must not use the entry. It does not parse the keys of the pins.
+// Check returns an error if the entry is malformed or unsafe to use. It does not validate the host keys in Pins.
 func (m *Machine) Check() error {
 	if !wire.IsMachineID(m.ID) {
 		return fmt.Errorf("%q is not a machine ID", m.ID)

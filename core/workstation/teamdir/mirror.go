@@ -22,42 +22,51 @@ type Remote interface {
 	AddToDirectory(ctx context.Context, deposit depot.Deposit) error
 }
 
-// Mirror exchanges the files of a directory with the depot (invariants 8 to 10). It decides nothing about them: Read does
-// that, as after a pull. It is not safe for concurrent use, but several processes can each have one.
+// Mirror syncs a team's directory with the copy in the depot, like git pull and git push (invariants 8 to 10). It only
+// moves files; Read decides whether to trust them.
+//
+// A Mirror is not safe for concurrent use, but several processes can each have their own.
 type Mirror struct {
 	Dir    string
-	Ledger string // a private file
+	Ledger string // the path of the private file that stores the ledger
 	Outbox Outbox
 	Remote Remote
-	// Keys returns this computer's key, and the team's keys that it has. Invitation can be nil.
+	// Keys returns this workstation's private age key and the team's private keys that it holds. Invitation is the age
+	// key from an invitation file, or nil.
 	Keys       func() ([]*depot.Key, error)
 	Invitation *depot.Key
 
-	last depot.DirectoryPage // without its packs
+	last depot.DirectoryPage // the depot's last response, without its packs
 }
 
-// ledger is what a computer knows about the depot's copy. Losing it costs one complete fetch.
+// ledger is this workstation's record of which files the depot has. If it is lost, the next fetch downloads everything
+// again.
 type ledger struct {
 	Cursor string `json:"cursor"`
-	// Files has the digest of each file that this computer has stored or fetched, by name. The depot has lost those in Lacking.
+	// Files holds the digest of each file that this workstation has uploaded or fetched, by name. Lacking names those
+	// that the depot has since lost.
 	Files   map[string]string `json:"files"`
 	Lacking map[string]bool   `json:"lacking"`
-	// SealedFor has the tag of the key under which each change has first come.
+	// SealedFor records, for each fetched change, the tag of the key that it was first encrypted for. selectFiles uses
+	// it to avoid uploading the change again under an older key.
 	SealedFor map[string]string `json:"sealed_for"`
 	// Bytes is the size of all fetched files.
 	Bytes int64 `json:"bytes"`
-	// Skipped has the keys of the packs that this computer could not open.
+	// Skipped holds the public keys of the packs (uploads) that this workstation could not decrypt. Fetch downloads
+	// those packs again once it has the private key.
 	Skipped map[string]bool `json:"skipped"`
-	// Late has the names of the files that have arrived while the outbox was not empty. See AdoptLate.
+	// Late names the files that were fetched while this workstation still had files to upload. AdoptLate checks whether
+	// a member who is being removed signed them.
 	Late []string `json:"late,omitempty"`
-	// Settled is the directory's stamp when nothing was left to do.
+	// Settled is the directory's Stamp from the last time that it was in sync with the depot.
 	Settled string `json:"settled"`
 }
 
-// lockWithin is how long a mirror waits for another process, which may be waiting for a touch.
+// lockWithin is how long a Mirror waits for the ledger's lock. It is long because the holder may be waiting for the
+// user to touch a security key.
 const lockWithin = 2 * time.Minute
 
-// withLedger runs a function under the ledger's lock. The function saves its changes.
+// withLedger loads the ledger and calls "run" while holding its lock. "run" must save any changes itself.
 func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error {
 	lock, err := os.OpenFile(m.Ledger+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -88,7 +97,8 @@ func (m *Mirror) save(l *ledger) error {
 	return durable.WriteFile(m.Ledger, text, 0o600)
 }
 
-// recordedFile returns a file of the ledger, or nil if the directory has lost or changed it.
+// recordedFile reads a file from the directory. It returns nil if the file is missing or does not match its digest in
+// the ledger.
 func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
 	f, err := readFile(m.Dir, fencedName(name), maxChange)
 	if err != nil || digestOf(f) != l.Files[name] {
@@ -97,16 +107,17 @@ func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
 	return f
 }
 
-// DepotList returns the list that the depot has named in its last answer.
+// DepotList returns the digest of the depot's current member list, as of its last response.
 func (m *Mirror) DepotList() teamlist.Digest { return teamlist.Digest(m.last.List) }
 
-// Cursor returns the position after the packs that this computer has fetched.
+// Cursor returns how far this workstation has read in the depot's sequence of uploads.
 func (m *Mirror) Cursor() string { return m.readLedger().Cursor }
 
-// Envelope returns the envelope in the depot's last answer. Without an Invitation, that is the key backup.
+// Envelope returns the encrypted keys from the depot's last response: those for m.Invitation, or the user's key backup
+// if m.Invitation is nil.
 func (m *Mirror) Envelope() []byte { return m.last.Envelope }
 
-// MayStore reports whether the depot has said that it takes files from this computer's key.
+// MayStore reports whether the depot's last response allowed this workstation to upload files.
 func (m *Mirror) MayStore() bool { return m.last.MayStore }
 
 func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
@@ -120,8 +131,8 @@ func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMe
 	return packs, err
 }
 
-// IsCurrent reports whether nothing is to fetch or to store. It makes at most one request, takes no lock, and reads no file of
-// the directory.
+// IsCurrent reports whether the directory and the depot are in sync. It is cheap: it makes at most one request, takes
+// no lock, and reads none of the directory's files.
 func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
 	l := m.readLedger()
 	if l.Settled != v.Stamp || m.Outbox.Len() > 0 {
@@ -142,7 +153,7 @@ func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	})
 }
 
-// Rewind makes the next Fetch read all packs, so that it finds the files that a damaged depot has lost.
+// Rewind makes the next Fetch download everything again, which reveals any files that the depot has lost.
 func (m *Mirror) Rewind(ctx context.Context) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		l.Cursor = ""
@@ -151,13 +162,15 @@ func (m *Mirror) Rewind(ctx context.Context) error {
 	})
 }
 
-// ErrNoDirectoryKey means that this computer cannot decrypt the changes. Fetch then stores no list either, because a
-// removal without its adoptions would invalidate entries.
+// ErrNoDirectoryKey means that this workstation cannot decrypt the changes in the depot.
+//
+// Member lists are not encrypted, but Fetch does not store them either in this case. A new list may remove a member,
+// and without the encrypted change that adopts that member's entries, the entries would become invalid.
 var ErrNoDirectoryKey = errors.New("this workstation does not have the key that decrypts the team's directory in the depot")
 
 var errDirectoryTooLarge = errors.New("the depot sent more data than a team's directory can contain")
 
-// Fetch writes the depot's files that the directory lacks.
+// Fetch downloads the files that the depot has and the directory is missing.
 func (m *Mirror) Fetch(ctx context.Context) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		for name := range l.Files {
@@ -203,7 +216,8 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 	return ring, m.save(l)
 }
 
-// download returns all packs after the ledger's cursor, because the key of the first one can be in the last.
+// download returns all packs (uploads) after the ledger's cursor. It collects them all before any is decrypted, because
+// a later pack may contain the key for an earlier one.
 func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _ error) {
 	total := int64(0)
 	for {
@@ -225,7 +239,7 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 				packs = append(packs, pack)
 			}
 		}
-		if m.last.More { // a depot cannot keep a command busy with small pages
+		if m.last.More { // charge a full page, so that endless tiny pages also reach the limit
 			total = max(total, before+depot.PageBytes)
 		}
 		if total > depot.MaxDirectory || len(m.last.Cursor) > maxWord {
@@ -246,7 +260,7 @@ func (m *Mirror) keyRing() (*keyRing, error) {
 	return newKeyRing(m.Dir, slices.Concat(keys, m.invitedKeys())), err
 }
 
-// invitedKeys returns the keys in the envelope of the depot's last answer.
+// invitedKeys decrypts the private keys that the depot's last response held for m.Invitation.
 func (m *Mirror) invitedKeys() []*depot.Key {
 	if m.Invitation == nil {
 		return nil
@@ -255,7 +269,7 @@ func (m *Mirror) invitedKeys() []*depot.Key {
 	return parseKeys(text)
 }
 
-// InvitedTeamKeys returns those of the team's keys that the invitation has brought.
+// InvitedTeamKeys returns the team's private keys that this workstation received through its invitation.
 func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.Key {
 	isTeamKey := map[string]bool{}
 	for _, list := range a.Chain.inForce.Lists() {
@@ -264,7 +278,8 @@ func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.Key {
 	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.Key) bool { return !isTeamKey[key.Reader()] })
 }
 
-// unpack adds the files of a pack that have valid names. It skips the changes if the ring lacks their key.
+// unpack adds a pack's files to "into", skipping any whose name does not match its content. If the ring cannot decrypt
+// the pack's changes, unpack notes that in l.Skipped.
 func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
@@ -295,7 +310,8 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 	}
 }
 
-// take writes fetched files. The lists come last, because another command can read the directory meanwhile.
+// take writes fetched files into the directory. It writes member lists last, so that a concurrent command never sees a
+// new list without the changes that accompany it.
 func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 	var others, lists []string
 	ownChangeWaits := m.Outbox.Len() > 0
@@ -333,7 +349,8 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 	return nil
 }
 
-// writeFetched does not wait for the disk. Fetch finds a file that a crash has lost, and gets it again.
+// writeFetched writes a fetched file without fsync. If a crash loses the file, the next Fetch notices and downloads it
+// again.
 func (m *Mirror) writeFetched(name string, content []byte) error {
 	path := filepath.Join(m.Dir, name)
 	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), checkSubdirectory(filepath.Dir(path))); err != nil {

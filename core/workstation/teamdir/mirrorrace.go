@@ -8,15 +8,18 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// Race is a list that this computer has written, while another administrator has given the depot hers.
+// Race describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
+// is still in this workstation's outbox.
 type Race struct {
 	Ours, Theirs *teamlist.Signed
-	// Contested has the members that keep fleet from joining the two by itself.
+	// Contested names the members whom both changes affect. If there are any, fleet does not merge the two lists
+	// automatically.
 	Contested []string
 	Joined    teamlist.Roster
 }
 
-// LostRace returns nil unless the depot has another side of a fork than the list that waits in the outbox.
+// LostRace returns the Race if this workstation's newest member list is still in the outbox, and the depot has
+// meanwhile accepted a different list that forks from it. Otherwise it returns nil.
 func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
 	chain := a.Chain.chain
 	ours := a.Chain.inForce.Head
@@ -25,14 +28,17 @@ func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
 		return nil
 	}
 	race := &Race{Ours: ours, Theirs: theirs, Contested: chain.Contested(ours, theirs), Joined: chain.Merge(ours, []*teamlist.Signed{ours, theirs}, now)}
-	if chain.IsVoid(ours, theirs) && chain.Base(ours, theirs).Within(&theirs.Roster) { // a removed key has no say, and no removal is undone
+	if chain.IsVoid(ours, theirs) && chain.Base(ours, theirs).Within(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.Contested = nil
 	}
 	return race
 }
 
-// AdoptLate adopts the changes that have arrived from a key whose removal still waits in the outbox. The depot took them
-// while the key counted, and they can have the only address of a machine. It returns their names, and skips distrusted keys.
+// AdoptLate adopts changes that a removed member uploaded just before the depot learned of the removal.
+//
+// For example, Ira adds a machine while this workstation's list that removes her is still in the outbox. Her change was
+// legitimate, and may hold the only copy of that machine's encryption key. AdoptLate returns the names of the adopted
+// files. It adopts nothing from a distrusted key.
 func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	a := w.Accepted
 	before := a.Chain.inForce.List(m.DepotList())
@@ -44,7 +50,7 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	l := m.readLedger()
 	for _, name := range slices.Sorted(slices.Values(l.Late)) {
 		f := m.recordedFile(l, name)
-		signer, _ := f.Signer() // a file without one has no full key
+		signer, _ := f.Signer() // an unsigned file fails the wasFull check below
 		_, isDistrusted := a.Chain.parts[part{signer, partDistrusted}]
 		sub := filepath.Dir(name)
 		isMachineOrImage := sub == MachinesDir || sub == ImagesDir

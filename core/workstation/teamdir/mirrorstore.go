@@ -18,15 +18,17 @@ import (
 var (
 	ErrOtherList   = errors.New("the depot has a member list that this workstation has not accepted")
 	ErrForeignList = errors.New("the directory contains a member list that came from neither this workstation nor the depot")
-	// ErrFarBehind means that the depot must get Mirror.OwnLists first, because they do not fit into one deposit.
+	// ErrFarBehind means that the depot's member list is outdated, and the missing files do not fit into one upload.
+	// The caller must first send it Mirror.OwnLists separately.
 	ErrFarBehind = errors.New("the depot is missing many of the team's member lists")
 )
 
-// packBytes is the size of the files at which a pack takes no further one.
+// packBytes is the size, in bytes, at which divide starts a new pack (upload).
 const packBytes = 4 << 20
 
-// OwnLists returns the lists and additions that this computer may give the depot (invariant 9): the latest list that it has
-// written or fetched, with those before it. "a" must be a result of Read.
+// OwnLists returns the member lists and additions that this workstation may upload: the newest list that it wrote or
+// fetched itself, and all earlier lists. A list that reached the directory some other way, such as a git branch, is not
+// uploaded (invariant 9). "a" must come from Read.
 func (m *Mirror) OwnLists(a *Accepted) (*teamlist.InForce, error) {
 	waiting, err := m.Outbox.files()
 	if err != nil {
@@ -52,8 +54,9 @@ func (m *Mirror) ownLists(a *Accepted, l *ledger, waiting map[string]teamlist.Fi
 	return nil, ErrOtherList
 }
 
-// Store gives the depot the files of the outbox, those that it has lost, and the envelopes that it lacks. It reports whether
-// it has sent anything. It must follow Fetch, and "a" must be a result of Read after that.
+// Store uploads the files in the outbox, any files that the depot has lost, and the encrypted keys for invitations that
+// the depot is missing. It reports whether it sent anything. Call Fetch and then Read first, and pass Read's result as
+// "a".
 func (m *Mirror) Store(ctx context.Context, a *Accepted) (sent bool, err error) {
 	err = m.withLedger(ctx, func(l *ledger) error {
 		deposits, planErr := m.planDeposits(a, l)
@@ -68,15 +71,17 @@ func (m *Mirror) Store(ctx context.Context, a *Accepted) (sent bool, err error) 
 	return sent, err
 }
 
-// plannedDeposit is a deposit before its pack is made.
+// plannedDeposit is the content of one upload, before encryption.
 type plannedDeposit struct {
 	list      *teamlist.Signed // nil if it has only additions
 	files     map[string]teamlist.File
 	envelopes []depot.Envelope
 }
 
-// planDeposits can return deposits together with an error: a computer without the depot's list still announces itself, so
-// that a colleague seals the keys for it.
+// planDeposits decides what Store uploads.
+//
+// It can return uploads together with ErrOtherList. A workstation that does not have the depot's member list must still
+// upload its own public key, so that a colleague can encrypt the team's keys for it.
 func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) {
 	files, err := m.Outbox.files()
 	if err != nil {
@@ -113,9 +118,12 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 	return deposits, err
 }
 
-// selectFiles turns the files of the outbox into those that the depot needs.
+// selectFiles edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
+// missing, and drops what the depot already has.
 func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]teamlist.File) {
-	// A depot can deliver a change without the removal before it. Sealing that again would show it to the removed person.
+	// Upload a lost change again only if it arrived under a key that we know to be current or older. A dishonest depot
+	// could send us a newer change while hiding the member list that removed someone. Re-encrypting that change with
+	// our outdated key would reveal it to the removed member.
 	isEarlierKey := map[string]bool{"": true}
 	for _, list := range own.Lists() {
 		isEarlierKey[tag(list.DirectoryKey)] = true
@@ -129,7 +137,7 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 		isStored := l.Files[name] != "" && !l.Lacking[name]
 		if isStored || (filepath.Dir(name) == ListsDir && !own.Has(f.Digest())) {
 			delete(files, name)
-			os.Remove(m.Outbox.path(name)) // otherwise the next command removes it
+			os.Remove(m.Outbox.path(name)) // on an error, the next command tries again
 		}
 	}
 	for _, list := range own.Lists() {
@@ -142,7 +150,8 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 	}
 }
 
-// divide returns deposits of about packBytes. The lists come last, so that no computer gets one before its changes.
+// divide splits files into uploads of about packBytes each. Member lists go last, so that no workstation fetches a list
+// before the changes that accompany it.
 func divide(list *teamlist.Signed, files map[string]teamlist.File) (deposits []plannedDeposit) {
 	size := packBytes
 	sorted := slices.Sorted(maps.Keys(files))
@@ -178,7 +187,7 @@ func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) er
 		return err
 	}
 	for name := range planned.files {
-		os.Remove(m.Outbox.path(name)) // selectFiles removes one that stays
+		os.Remove(m.Outbox.path(name)) // on an error, selectFiles removes it later
 	}
 	return nil
 }
@@ -214,7 +223,7 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 	return deposit, err
 }
 
-// Strays returns the files that are in force on this computer, and neither in the depot nor on their way there.
+// Strays returns the files that this workstation has accepted, but that are neither in the depot nor in the outbox.
 func (m *Mirror) Strays(a *Accepted) map[string]teamlist.File {
 	l := m.readLedger()
 	strays := maps.Clone(a.Chain.Files)

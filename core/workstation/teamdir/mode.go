@@ -6,17 +6,18 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// Mode says what kind of team a computer has. View.Mode decides it, and all other code asks the result.
+// Mode says which features a team supports, which depends on its format and on how its directory is shared. View.Mode
+// computes it. Each mode adds to the one before:
 //
 //	mode       HasChain  IsUpgraded  InDepot  adds
 //	NoTeam     no        no          no
-//	Unchained  no        no          no       shared links, pins and addresses
-//	Chained    yes       no          no       lists that machines verify, signed labels, releases, images
-//	Git        yes       yes         no       rings, narrower limits, and every new feature
-//	BuiltIn    yes       yes         yes      the built-in depot carries the directory
+//	Unchained  no        no          no       shared links, pins and encryption keys
+//	Chained    yes       no          no       member lists that machines verify, signed labels, releases, images
+//	Git        yes       yes         no       rings, finer limits on keys, and every new feature
+//	BuiltIn    yes       yes         yes      the built-in depot distributes the directory instead of git
 //
-// Only released programs start Unchained and Chained teams. A new feature calls RequireUpgraded once, and has no
-// variant for these modes.
+// Only older versions of fleet create Unchained and Chained teams. A new feature need not support them: it calls
+// RequireUpgraded instead.
 type Mode int
 
 // The modes. Each has the features of the modes before it.
@@ -40,25 +41,28 @@ func (v *View) Mode() Mode {
 	case v.WantsDepot() && v.HasBuiltInDepot():
 		return BuiltIn
 	}
-	return Git // also after the team has replaced its built-in depot with a bucket
+	return Git // this includes a team that replaced its built-in depot with a bucket
 }
 
-// WantsDepot reports whether the list names the depot as its carrier. A new team does so before its settings name a depot.
+// WantsDepot reports whether the member list says that the depot, rather than git, distributes the directory. Unlike
+// Mode.InDepot, it is already true while a new team has no depot in its settings yet.
 func (v *View) WantsDepot() bool { return v.Chain != nil && v.Chain.Carrier == teamlist.CarrierDepot }
 
 // HasChain reports whether the team's lists form a chain that machines verify. View.Chain is then set.
 func (m Mode) HasChain() bool { return m >= Chained }
 
-// IsUpgraded reports whether older command lines refuse the team, so that it can use what they would misread.
+// IsUpgraded reports whether the team is new or ran fleet team upgrade. Older versions of fleet refuse such a team, so
+// it can safely use features that they would misread.
 func (m Mode) IsUpgraded() bool { return m >= Git }
 
-// InDepot reports whether the built-in depot carries the directory. Settings.Depot is then set.
+// InDepot reports whether the built-in depot distributes the team's directory. If so, Settings.Depot is set.
 func (m Mode) InDepot() bool { return m == BuiltIn }
 
-// RequireUpgraded returns an error unless the team is upgraded. "feature" is the subject of "needs a team".
+// RequireUpgraded returns an error unless the team is upgraded. "feature" starts the message, as in "FEATURE requires
+// an upgraded team".
 func (m Mode) RequireUpgraded(feature string) error { return m.require(Git, feature) }
 
-// RequireChain is like RequireUpgraded, for the features that Chained teams already have.
+// RequireChain is like RequireUpgraded, but also accepts a team in mode Chained.
 func (m Mode) RequireChain(feature string) error { return m.require(Chained, feature) }
 
 func (m Mode) require(least Mode, feature string) error {

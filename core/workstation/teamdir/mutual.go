@@ -9,13 +9,15 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// If two administrators remove each other, a computer follows the list that it has got first. That can be a thief's, so a
-// person must decide.
+// If two administrators remove each other, the member list forks, and each workstation follows the branch that it saw
+// first. That branch may be an attacker's, so fleet reports the conflict for a user to resolve.
 
-// mutualRemoval starts the problem that names them. The view has no field for it, because released programs reject unknown fields.
+// mutualRemoval is the prefix that marks a mutual removal in View.Problems. A separate field would be cleaner, but
+// older versions of fleet reject unknown fields in the stored View.
 const mutualRemoval = ListsDir + ": mutual removal: "
 
-// MutualRemovals describes the administrators who have deposed each other on two sides of a fork.
+// MutualRemovals describes each case in which two administrators removed or demoted each other on different branches of
+// a fork.
 func (v *View) MutualRemovals() (found []string) {
 	for _, problem := range v.Problems {
 		if text, is := strings.CutPrefix(problem, mutualRemoval); is {
@@ -25,7 +27,8 @@ func (v *View) MutualRemovals() (found []string) {
 	return found
 }
 
-// noteMutualRemovals puts them before the other problems, so that refused files cannot hide them.
+// noteMutualRemovals adds any mutual removals to v.Problems. It puts them first, because the list is truncated and an
+// attacker could otherwise hide them behind many invalid files.
 func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.Signed) {
 	for _, other := range v.Chain.Sides {
 		side := chain.List(other.Pin)

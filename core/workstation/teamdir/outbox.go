@@ -10,15 +10,16 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Outbox is a private directory with a copy of each file that this computer has written, until the depot has it.
+// Outbox is the path of a private directory that holds a copy of each file that this workstation wrote, until the file
+// has been uploaded to the depot.
 type Outbox string
 
 // fileLimits has the maximum size of a file in each subdirectory, in bytes.
 var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxSealedKey,
 	SettingsDir: maxChange, MachinesDir: maxChange, ImagesDir: maxChange}
 
-// isOwnName reports whether a name is safe for a file: it stays inside the directory, and ends with the digest of the
-// content.
+// isOwnName reports whether "name" is a valid name for the file f: it is inside a known subdirectory, and ends with the
+// digest of f. It also checks the size of f.
 func isOwnName(name string, f teamlist.File) bool {
 	sub, base, _ := strings.Cut(name, "/")
 	prefix, fits := strings.CutSuffix(base, uniqueName("", f))
@@ -26,9 +27,9 @@ func isOwnName(name string, f teamlist.File) bool {
 	return fits && validSize && wire.CheckName(prefix) == nil && prefix[0] != '.'
 }
 
-// Add is a function for Writer.Writing.
+// Add queues a file for upload. It is meant to be assigned to Writer.Writing.
 func (o Outbox) Add(name string, f teamlist.File) error {
-	if !isOwnName(name, f) { // somebody has renamed it
+	if !isOwnName(name, f) { // someone has renamed it
 		name = filepath.Join(filepath.Dir(name), uniqueName("file", f))
 	}
 	if err := os.MkdirAll(string(o), 0o700); err != nil {
@@ -41,7 +42,8 @@ func (o Outbox) path(name string) string {
 	return filepath.Join(string(o), strings.Replace(name, "/", " ", 1))
 }
 
-// AddAccepted adds the files that are in force, and the sealed keys. The person must have agreed to them.
+// AddAccepted queues every accepted file and the encrypted team keys for upload. This publishes them to the team, so
+// the caller must have the user's consent.
 func (o Outbox) AddAccepted(a *Accepted) error {
 	for name, f := range a.Chain.Files {
 		if err := o.Add(name, f); err != nil {
@@ -58,7 +60,7 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 	return err
 }
 
-// HasList reports whether a list waits.
+// HasList reports whether a member list is waiting to be uploaded.
 func (o Outbox) HasList(list *teamlist.Signed) bool { return o.has(chainListFile(list)) }
 
 func (o Outbox) has(name string) bool {
@@ -66,9 +68,9 @@ func (o Outbox) has(name string) bool {
 	return err == nil
 }
 
-// Len returns the number of files that wait.
+// Len returns the number of files waiting to be uploaded.
 func (o Outbox) Len() int {
-	found, _ := names(string(o), "") // files reports the error
+	found, _ := names(string(o), "") // Outbox.files reports the error later
 	return len(found)
 }
 
@@ -85,8 +87,9 @@ func (o Outbox) files() (map[string]teamlist.File, error) {
 	return files, err
 }
 
-// Deliverable returns the part of a computer's lists that machines may get (invariant 11). It leaves out the added keys that
-// wait in the outbox, and the latest lists while they wait there and take no right away.
+// Deliverable returns the member lists and added keys that may be sent to machines (invariant 11). It holds back those
+// that are still waiting to be uploaded, because colleagues cannot fetch them yet. A list that revokes a right is never
+// held back, nor are the lists before it.
 func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
 	if o.Len() == 0 {
 		return inForce
@@ -105,7 +108,8 @@ func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
 	return inForce.At(head, stored)
 }
 
-// onlyAdds reports whether a list keeps all rights of the list before it. That is never so for a first list or a merge.
+// onlyAdds reports whether a member list keeps every right that its predecessor granted. It returns false for a team's
+// first list and for a merge.
 func onlyAdds(inForce *teamlist.InForce, list *teamlist.Signed) bool {
 	if len(list.Previous) != 1 {
 		return false

@@ -6,9 +6,11 @@ import (
 	"strings"
 )
 
-// Choices describes what a link chooses that can run a program: its Program, and a directory that fleet would not
-// choose by itself. fleet runs the agentd in the link's directory, with the person's key and as the link's
-// account. Choices is empty if the link needs no confirmation.
+// Choices describes the parts of a link that a user must approve before fleet uses it, or returns "" if there are none.
+//
+// A colleague writes the link, and could abuse it to run code in two ways. Its ProxyCommand or transport runs on the
+// user's workstation. And an unusual agent directory decides which agentd binary fleet runs on the host, with the
+// user's SSH key.
 func (l *Link) Choices() string {
 	var choices []string
 	if program := l.Program(); program != "" {
@@ -20,7 +22,8 @@ func (l *Link) Choices() string {
 	return strings.Join(choices, "\nand ")
 }
 
-// hasUsualDirs reports whether the directories are those of agentpath.Resolve for an account with the usual home.
+// hasUsualDirs reports whether the link's directories are the defaults that agentpath.Resolve picks for an account with
+// a standard home directory.
 func (l *Link) hasUsualDirs() bool {
 	account := regexp.QuoteMeta(l.Account)
 	home := `(/home|/Users)/` + account

@@ -16,28 +16,32 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Accepted is everything that a computer has accepted of a directory.
+// Accepted is the verified content of a team's directory, as one workstation has accepted it. The workstation stores
+// it, and passes it to the next Read.
 type Accepted struct {
 	View      View                       `json:"view"`
 	Settings  *Signed[Settings]          `json:"settings,omitempty"`
 	Machines  map[string]Signed[Machine] `json:"machines"` // by ID, with the deleted ones
 	Additions []Signed[Addition]         `json:"additions,omitempty"`
-	// Latest has the header of the latest entry in each file, also if its signer has left.
+	// Latest holds the newest header seen in each file, by file name, so that a rollback can be detected. It is kept
+	// even after the signer leaves the team.
 	Latest map[string]Header `json:"latest"`
-	// Lost has the files whose accepted entry the directory does not have.
+	// Lost names the accepted files that are now missing or damaged in the directory.
 	Lost map[string]bool `json:"lost,omitempty"`
-	// LinkSigners has, by ID, the key that first signed a machine's present link and pins. Somebody who only renames a
-	// machine signs them too, but has not chosen them.
+	// LinkSigners holds, by machine ID, the key that first signed the machine's current link and pins. This can differ
+	// from the entry's signer: a member who renames the machine re-signs the whole entry, but did not choose its link.
 	LinkSigners map[string]string `json:"link_signers,omitempty"`
 
-	// Chain is nil for a team without a chain. With it, Additions, Latest and LinkSigners are empty.
+	// Chain is set if the team's member lists form a chain (see Mode). Additions, Latest and LinkSigners are then
+	// unused.
 	Chain *AcceptedChain `json:"chain,omitempty"`
 }
 
-// Unconfirmed returns the state of a computer that knows only a pin, or the fingerprint of an administrator.
+// Unconfirmed returns the initial state of a workstation that has accepted nothing yet. "admin" is what it trusts: a
+// member list's pin, or an administrator's fingerprint.
 func Unconfirmed(admin string) *Accepted { return &Accepted{View: View{Anchor: admin}} }
 
-// maxProblems is how many refused files a view names.
+// maxProblems limits the length of View.Problems.
 const maxProblems = 100
 
 // reader is one pass over a directory.
@@ -48,8 +52,8 @@ type reader struct {
 	skips    func(acceptedChange) bool // the changes to treat as absent; can be nil
 }
 
-// Read returns what a computer accepts of the directory, after it has accepted "previous". It does not change
-// "previous". A file that it refuses is not an error, but one of View.Problems.
+// Read verifies a team's directory against the previously accepted state, and returns the new state. It does not modify
+// "previous". An invalid file does not cause an error: Read skips it and lists it in View.Problems.
 func Read(dir string, previous *Accepted) (*Accepted, error) { return readWithout(dir, previous, nil) }
 
 func readWithout(dir string, previous *Accepted, skips func(acceptedChange) bool) (*Accepted, error) {
@@ -80,7 +84,7 @@ func (r *reader) refuse(name string, why error) {
 	}
 }
 
-// counts reports whether a key may sign entries (invariant 2).
+// counts reports whether a key may sign changes, that is, whether it is a full key of a current member (invariant 2).
 func (r *reader) counts(fingerprint string) bool {
 	_, key := r.next.View.Holder(fingerprint)
 	return key != nil && !key.Limited
@@ -127,21 +131,22 @@ func (a *Accepted) All() []Machine {
 	return all
 }
 
-// Origin is what a directory says about itself. Nothing confirms it yet.
+// Origin says which team a directory claims to belong to. It is unverified.
 type Origin struct {
 	Team        string          // the team's ID
 	Admin       string          // the name of the administrator who has signed the list
 	Fingerprint string          // of that administrator's key
-	Pin         teamlist.Digest // of the list; empty for a team without a chain, whose first list counts
+	Pin         teamlist.Digest // the member list's digest; empty for a team without a chain
 }
 
 // ErrNoTeam means that a directory has no list of members.
 var ErrNoTeam = errors.New("it is not a team directory")
 
-// ErrNotConfirmed means that the pin or the fingerprint that a person named confirms none of the lists.
+// ErrNotConfirmed means that no member list in the directory matches the pin or fingerprint that the user gave.
 var ErrNotConfirmed = errors.New("it does not match any member list")
 
-// Identify returns what a directory says about itself. If it has several teams, a pin or a fingerprint selects one.
+// Identify reports which team a directory claims to belong to, without trusting it. If the directory contains several
+// teams, "pin" (a pin or a fingerprint) selects one.
 func Identify(dir, pin string) (Origin, error) {
 	first, err := readList(dir, nil)
 	if err == nil && !teamlist.Digest(pin).Valid() {

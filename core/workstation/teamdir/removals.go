@@ -12,11 +12,15 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
-// An administrator adopts only the changes that her checkout has. A change that reaches her after its signer's removal
-// lapses. A computer that has accepted it before keeps what it has taken away (invariant 7), until a member signs that again.
+// When an administrator removes a member, she adopts the member's changes, but only those that she has received. Any
+// other change by that member "lapses": it is no longer valid.
+//
+// If a lapsed change deleted a machine, retired an image or removed a label, undoing it would bring back something that
+// was removed on purpose. So a workstation that had already accepted the change keeps those removals (invariant 7), and
+// asks its user to sign them again for the whole team.
 
-// isRemoval reports whether a part of a change deletes the machine or removes a label. The labels for unconfirmed and
-// replaced machines are exceptions, because removing them gives the machine access.
+// isRemoval reports whether the named part of the change deletes the machine or removes a label. Removing the label
+// that marks a machine as unconfirmed or replaced does not count, because that grants access rather than revoking it.
 func (m *machineChange) isRemoval(name string) bool {
 	key, isLabel := strings.CutPrefix(name, partLabel)
 	if _, isSet := m.Labels[key]; isLabel && !isSet {
@@ -25,7 +29,7 @@ func (m *machineChange) isRemoval(name string) bool {
 	return name == partDeleted && m.Deleted
 }
 
-// removals returns the retirements, deletions and removed labels of a change.
+// removals returns a copy of the change that keeps only its retired images, deleted machines and removed labels.
 func (c change) removals() change {
 	kept := change{Header: c.Header}
 	kept.Images = slices.DeleteFunc(slices.Clone(c.Images), func(i Image) bool { return !i.Retired })
@@ -38,7 +42,8 @@ func (c change) removals() change {
 	return kept
 }
 
-// lapsedChanges returns the changes that were accepted before and no longer count, unless their signer is distrusted.
+// lapsedChanges returns the changes that this workstation accepted earlier, but whose signer is no longer authorized
+// and that nobody adopted. It leaves out changes by distrusted keys.
 func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []acceptedChange) {
 	counts := map[teamlist.Digest]bool{}
 	var distrusted []string
@@ -55,7 +60,8 @@ func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []accep
 	return lapsed
 }
 
-// lapsedParts returns the removals that only a lapsed change keeps in force.
+// lapsedParts returns the removals that only this workstation still applies, because their signer left the team and
+// nobody adopted them.
 func (a *Accepted) lapsedParts() []part {
 	return a.partsWhere(func(c acceptedChange) bool { return c.lapsed })
 }
@@ -67,10 +73,12 @@ func (r *reader) noteLapsed() {
 	}
 }
 
-// LapsedRemovals describes what RepeatRemovals would sign.
+// LapsedRemovals describes the deletions, retirements and label removals that this workstation still applies although
+// their signer has left the team. RepeatRemovals signs them again.
 func (a *Accepted) LapsedRemovals() []string { return a.describe(a.lapsedParts()) }
 
-// RepeatRemovals signs the removals of lapsed changes again.
+// RepeatRemovals signs the removals that LapsedRemovals describes with the writer's key, so that the whole team applies
+// them.
 func (w Writer) RepeatRemovals() error {
 	parts := w.Accepted.lapsedParts()
 	if len(parts) == 0 {
@@ -87,7 +95,7 @@ func (w Writer) RepeatRemovals() error {
 	return w.writeChange(c)
 }
 
-// partsWhere returns the parts whose change in force matches, sorted.
+// partsWhere returns, sorted, the parts whose current value comes from a change for which "matches" returns true.
 func (a *Accepted) partsWhere(matches func(acceptedChange) bool) (parts []part) {
 	for p, c := range a.Chain.parts {
 		if p.name != partDistrusted && matches(c) {
@@ -98,7 +106,8 @@ func (a *Accepted) partsWhere(matches func(acceptedChange) bool) (parts []part) 
 	return parts
 }
 
-// describe returns one line for each subject of sorted parts, such as "machine web: address, label env".
+// describe formats sorted parts for the user, with one line per machine, image or member, such as "machine web:
+// address, label env".
 func (a *Accepted) describe(parts []part) (lines []string) {
 	for i, p := range parts {
 		switch m := a.Machines[p.machine].Value; {
@@ -118,8 +127,8 @@ func (a *Accepted) describe(parts []part) (lines []string) {
 	return lines
 }
 
-// FoldMachines shortens Distrust.Dropped or Distrust.Adopted, and leaves nothing out: machines with the same changes share
-// a line, such as "machine web[1-9]: address".
+// FoldMachines shortens the lines of Distrust.Dropped or Distrust.Adopted by merging machines with the same changes
+// into one line, such as "machine web[1-9]: address".
 func FoldMachines(lines []string) (folded []string) {
 	names := map[string][]string{} // by changes
 	for _, line := range lines {

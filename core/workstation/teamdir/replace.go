@@ -14,27 +14,30 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Replaced says what a new list has done to the entries of keys that no longer count.
+// Replaced reports what happened to the entries signed by the keys that a new member list removed or limited.
 type Replaced struct {
-	Adopted []Machine // the writer now vouches for these
+	Adopted []Machine // the writer adopted these, so they stay valid
 	Dropped []Machine // these have lost their link and their pins
-	// Settings is true if such a key had signed the settings.
+	// Settings is true if one of those keys had signed the team's settings.
 	Settings bool
 	// List is the digest of the new list, in a team with a chain.
 	List teamlist.Digest
 }
 
-// ErrOwnKey means that a list would take the rights from the key that signs it.
+// ErrOwnKey means that a new member list would remove or limit the key that is signing it.
 var ErrOwnKey = errors.New("you cannot remove or limit the key that you sign with")
 
-// ErrInvalidList marks the error of a roster that cannot be signed.
+// ErrInvalidList wraps the reason why a proposed member list is invalid.
 var ErrInvalidList = errors.New("cannot change the member list")
 
-// ReplaceList writes the next list. The entries of a key that no longer counts would stop counting, so the writer adopts
-// them. Unless "trust" is true, it drops the links and pins that such a key has chosen. The addresses stay, because the
-// machines could not get the new list without them.
+// ReplaceList writes the next member list.
 //
-// The list comes last. Until it exists, no computer accepts the other files, so an interrupted change can be repeated.
+// Entries signed by a removed key would become invalid, so the writer adopts them. If "trust" is false, it discards the
+// SSH links and pins that the key signed. It always keeps the machines' encryption keys, which are needed to send those
+// machines the new list.
+//
+// The list is written last. No workstation accepts the other new files until it exists, so an interrupted call is safe
+// to repeat.
 func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error) {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.replaceUnchainedList(roster, trust)
@@ -42,17 +45,17 @@ func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error
 	return w.followLists(roster, trust, w.Accepted.Chain.inForce.Head)
 }
 
-// Merged returns the sides of a fork, and the roster that joins them.
+// Merged returns the newest member list on each branch of a fork, and the members that merging them would produce.
 func (a *Accepted) Merged(now time.Time) (sides []*teamlist.Signed, roster teamlist.Roster) {
 	sides = a.Chain.chain.Heads()
 	head := a.Chain.inForce.Head
-	if others := withoutVoid(a.Chain.chain, head, sides); len(others) > 1 { // a void side must not keep these apart
+	if others := withoutVoid(a.Chain.chain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
 		sides = others
 	}
 	return sides, a.Chain.chain.Merge(head, sides, now)
 }
 
-// Merge writes the list that joins the sides of a fork.
+// Merge writes the member list that merges the branches of a fork.
 func (w Writer) Merge(sides []*teamlist.Signed, roster teamlist.Roster) (Replaced, error) {
 	return w.followLists(roster, true, sides...)
 }
@@ -111,8 +114,9 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 	return nil
 }
 
-// endsFullKey reports whether a key that may have the team's private key is removed or narrowed. The writer
-// may not have heard of an added key, so any new former key counts.
+// endsFullKey reports whether "next" removes or limits a key that may have had access to the team's private key, which
+// must then be replaced. Any newly removed key counts, because it may be a full key that a member added without this
+// workstation knowing.
 func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	keys := next.Keys()
 	for _, key := range was.Head.Keys() {
@@ -123,8 +127,8 @@ func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	return slices.ContainsFunc(next.Former, func(f teamlist.Former) bool { return !was.Head.IsFormer(f.Fingerprint) })
 }
 
-// adoption returns a change that adopts the entries whose signers lose their rights in the new list. "next" has read that
-// list.
+// adoption returns a change that adopts the entries whose signers lose their authority under the new member list.
+// "next" is a reader that has loaded that list.
 func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced) {
 	head := next.next.Chain.inForce.Head
 	adopted := map[string]bool{}
@@ -137,7 +141,7 @@ func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced)
 		}
 		c.Adopts = append(c.Adopts, winner.Digest)
 		switch m := w.Accepted.Machines[p.machine].Value; {
-		case p.name == partImage, p.name == partRetired: // an image stays: its copies may be in transit, and each needs an approval
+		case p.name == partImage, p.name == partRetired: // keep images: devices may already be shipped with them, and each still needs approval to join
 		case p.name == partDistrusted, p.name == partInvitation:
 		case p.machine == "":
 			replaced.Settings = true

@@ -9,18 +9,22 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// The totals that one pass holds in memory for each kind of file, in bytes (invariant 6).
+// The memory budgets, in bytes, for each kind of file during one Read (invariant 6). See type room.
 const (
-	// membersRoom is for the files of present full keys. It lets a team at teamlist.MaxTeamBytes remove all its keys.
+	// membersRoom is shared by the files that current full keys signed. It is large enough that a team at
+	// teamlist.MaxTeamBytes can still write the lists that remove all its keys.
 	membersRoom = 160 << 20
-	// reservedRoom is divided among the full keys that the list names, and once more among its former and limited keys.
+	// reservedRoom is split into one private share for each full key in the member list. The same amount again is split
+	// among the removed and limited keys.
 	reservedRoom = 32 << 20
-	// The other rooms exist twice: for former and limited keys, and for those that the computer does not know yet.
+	// These budgets are for files that no current full key signed. Removed and limited keys share one budget of this
+	// size, and unknown keys share another.
 	listsRoom     = teamlist.MaxTeamBytes + 4<<20
 	additionsRoom = 4 << 20
 	changesRoom   = 4 * maxChange
 
-	// maxSignature is more than the signature of the largest RSA key needs. No signature covers what follows it.
+	// maxSignature limits everything in a file after the signed text. The signature does not cover that part, so anyone
+	// could pad it. The limit is ample for the largest RSA key.
 	maxSignature = 16 << 10
 )
 
@@ -32,15 +36,18 @@ type signedText struct {
 	signer string
 }
 
-// room admits signed files up to a total. Each key of the list has a share that no other key can use up. Beyond it, the
-// key competes only with keys of its own kind.
+// room is a memory budget for signed files, which stops someone from crowding out valid files by flooding the
+// directory.
+//
+// There are three shared pools: for full keys, for removed and limited keys, and for unknown keys. Each key in the
+// member list also has a private share, which it uses once its pool is empty.
 type room struct {
 	isMember func(fingerprint string) bool
-	// The bytes that are left.
+	// The remaining budgets, in bytes.
 	shares                     map[string]int // by fingerprint
 	members, former, strangers int
 
-	accepted map[teamlist.Digest]teamlist.File // these need no room
+	accepted map[teamlist.Digest]teamlist.File // already in memory, so they are not charged
 	has      map[signedText]bool
 }
 
@@ -64,7 +71,7 @@ func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint stri
 	}
 	for _, key := range full {
 		share := reservedRoom / len(full)
-		if key.Admin { // her next list always fits
+		if key.Admin { // an administrator must always have space for one more member list
 			share = max(share, teamlist.MaxFile)
 		}
 		r.shares[key.Fingerprint] = share
@@ -72,7 +79,8 @@ func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint stri
 	return r
 }
 
-// take returns an error unless the caller may keep a file whose signature it has verified.
+// take charges a verified file to its signer's budget. It returns an error if the file does not fit or is a duplicate,
+// and the caller must then drop it.
 func (r *room) take(f teamlist.File, signer string) error {
 	share, isNamed := r.shares[signer]
 	common := &r.strangers
@@ -99,7 +107,7 @@ func (r *room) take(f teamlist.File, signer string) error {
 	return nil
 }
 
-// hasFullKey returns a function that reports whether a key has all rights in a roster.
+// hasFullKey returns a function that reports whether a fingerprint belongs to a full key in the roster.
 func hasFullKey(roster *teamlist.Roster) func(fingerprint string) bool {
 	keys := roster.Keys()
 	return func(fingerprint string) bool {
@@ -108,7 +116,8 @@ func hasFullKey(roster *teamlist.Roster) func(fingerprint string) bool {
 	}
 }
 
-// readChainLists reads the lists of a chain. Without an accepted list, the pin says who the members are.
+// readChainLists reads the member lists in the directory. Members' files get a larger memory budget, so it needs to
+// know the members first. It takes them from the accepted list, or from the pinned list on a new workstation.
 func (r *reader) readChainLists(was *View) named {
 	roster := &was.List.Roster
 	if was.ListDigest == "" {
@@ -121,7 +130,8 @@ func (r *reader) readChainLists(was *View) named {
 	return r.readAll(ListsDir, isListName, newRoom(listsRoom, roster, isMember))
 }
 
-// pinnedRoster returns the roster of the list with this digest, or an empty one. It holds one file at a time.
+// pinnedRoster returns the members of the list with this digest, or an empty roster. It reads one file at a time,
+// because no memory budget applies yet.
 func (r *reader) pinnedRoster(pin teamlist.Digest) *teamlist.Roster {
 	found, _ := names(r.dir, ListsDir) // readAll reports the errors
 	for _, name := range slices.Backward(found) {

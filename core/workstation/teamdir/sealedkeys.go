@@ -15,18 +15,21 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// A team's private key is in keys/KEY-COMPUTER-DIGEST, sealed for one computer. The file needs no signature,
-// because a list names the public key. Each removal makes a new key, and the earlier ones still open earlier output.
+// maxSealedKey limits the size of a file in keys/.
+//
+// Each file holds one of the team's private keys, encrypted for one workstation, and is named KEY-WORKSTATION-DIGEST.
+// It needs no signature, because the signed member list contains the matching public key. Removing a member creates a
+// new key, and the old keys are kept to decrypt old output.
 
 const maxSealedKey = 4 << 10 // bytes
 
-// tag stands for a public age key in a file's name.
+// tag returns the short hash that represents a public age key in file names.
 func tag(public string) string { return digestOf([]byte(public))[:12] }
 
-// sealedKeyFiles returns the files in keys/ by the beginning of their names, KEY-COMPUTER.
+// sealedKeyFiles returns the files in keys/, grouped by the KEY-WORKSTATION prefix of their names.
 func sealedKeyFiles(dir string) map[string][]string {
 	files := map[string][]string{}
-	found, _ := names(dir, KeysDir) // the computers then lack the private keys, which fleet says
+	found, _ := names(dir, KeysDir) // on an error the keys count as missing, and fleet reports that
 	for _, name := range found {
 		if i := strings.LastIndex(name, "-"); i >= 0 {
 			files[name[:i]] = append(files[name[:i]], filepath.Join(KeysDir, name))
@@ -45,8 +48,8 @@ func (r *reader) findUnsealed() {
 	}
 }
 
-// OpenTeamKeys returns the known keys, and those of the team's other keys that the directory has for this computer. "a"
-// must be a result of Read for a team with a chain.
+// OpenTeamKeys decrypts the team's private keys that the directory holds for this workstation, and appends the new ones
+// to "known". "a" must come from Read, and the team must have a chain.
 func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depot.Key {
 	sealed := sealedKeyFiles(a.View.Dir)
 	for _, list := range a.Chain.inForce.Lists() {
@@ -62,7 +65,7 @@ func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depo
 	return known
 }
 
-// openKeyFile returns nil for a file that is not valid.
+// openKeyFile decrypts a file in keys/ with a workstation's key. It returns nil on any failure.
 func openKeyFile(dir, name string, computer *depot.Key) *depot.Key {
 	f, err := readFile(dir, name, maxSealedKey)
 	if err != nil {
@@ -84,16 +87,19 @@ func openSealedKey(f []byte, computer *depot.Key) *depot.Key {
 	return private
 }
 
-// Seal gives the members' computers the private keys that the writer has and they lack, and returns the number of files. With
-// "again", it also seals those that the directory seems to have, whose files somebody may have spoiled.
+// Seal encrypts the writer's copies of the team's private keys for each member workstation that does not have them yet,
+// and returns the number of files written. With "again", it writes them for every workstation, in case the existing
+// files are damaged.
 func (w Writer) Seal(again bool) (int, error) {
 	return w.target().sealForReaders(w.TeamKeys, w.Accepted.View.Readers(), again)
 }
 
-// listKeys has a list's new private keys. "directory" is nil unless the depot is the carrier.
+// listKeys holds the private keys generated for a new member list. "directory" encrypts the team's files in the depot,
+// and is nil if the team uses git.
 type listKeys struct{ team, directory *depot.Key }
 
-// renewKeys gives a list new keys.
+// renewKeys generates new age keys for a member list. It puts the public keys in the list, and returns the private
+// keys.
 func renewKeys(list *teamlist.List) (keys listKeys, err error) {
 	if keys.team, err = depot.NewKey(); err != nil {
 		return keys, err
@@ -110,7 +116,8 @@ func renewKeys(list *teamlist.List) (keys listKeys, err error) {
 	return keys, nil
 }
 
-// sealKeys seals the team's key for the computers, and the directory's key for the team's key.
+// sealKeys writes the new private keys to keys/. It encrypts the team's key for each workstation, and the directory's
+// key for the team's key.
 func (t target) sealKeys(keys listKeys, computers []string) (err error) {
 	if keys.team != nil {
 		_, err = t.sealForReaders([]*depot.Key{keys.team}, computers, false)

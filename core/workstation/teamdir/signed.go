@@ -33,12 +33,12 @@ const (
 	signatureEnds   = "-----END SSH SIGNATURE-----\n"
 )
 
-// document is a text that a directory holds.
+// document is any type that is stored as signed TOML in the directory.
 type document interface {
 	List | Settings | Machine | Addition | change
 }
 
-// Signed is a document whose signature is correct. That does not say that its signer counts.
+// Signed is a document with a valid signature. The caller must still check that the signer is authorized.
 type Signed[T document] struct {
 	Value  T      `json:"value"`
 	Signer string `json:"signer"` // a fingerprint
@@ -55,7 +55,7 @@ func digestOf(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// split returns the blocks of a result of readFile.
+// split divides a file's content, as returned by readFile, into signed blocks.
 func split(rest []byte) ([]block, error) {
 	var blocks []block
 	for len(rest) > 0 {
@@ -74,7 +74,8 @@ func (b block) signer() (string, error) {
 	return teamlist.File(slices.Concat(b.text, b.signature)).Signer()
 }
 
-// open verifies a block with the key that its signature names. If "accepts" refuses that key, nothing is decoded.
+// open verifies a block's signature and then decodes the text. It decodes nothing unless "accepts" approves the signer
+// (invariant 5).
 func open[T document](b block, accepts func(fingerprint string) bool) (signed Signed[T], err error) {
 	if signed.Signer, err = b.signer(); err != nil {
 		return signed, err
@@ -86,13 +87,15 @@ func open[T document](b block, accepts func(fingerprint string) bool) (signed Si
 	return signed, decode(b.text, &signed.Value)
 }
 
-// plainLine matches the TOML lines that fleet writes: a table's name, or a key without dots whose value is not nested.
+// plainLine matches the only kinds of TOML line that fleet writes: a blank line, a table header, or an undotted key
+// with a scalar or a list of strings.
 var plainLine = sync.OnceValue(func() *regexp.Regexp {
 	const quoted = `"([^"\\]|\\.)*"`
 	return regexp.MustCompile(`^(\[\[?[\w.]{1,64}\]\]?|(` + quoted + `|[\w-]+) = (` + quoted + `|[\w:.+-]+|\[(` + quoted + `(, )?)*\]))?\n$`)
 })
 
-// decode parses a TOML text. The decoder needs memory by the square of a value's depth, so it gets only plain lines.
+// decode parses TOML. It rejects nested values first, because the decoder's memory use grows with the square of the
+// nesting depth.
 func decode[T document](text []byte, into *T) error {
 	for line := range bytes.Lines(text) {
 		if !plainLine().Match(line) {
@@ -115,7 +118,8 @@ func checkHeader(h Header, kind, id string) error {
 	return nil
 }
 
-// readFile reads one file, with plain line ends. A repository can hold symbolic links, so it follows none.
+// readFile reads one file and normalizes its line endings. It refuses a symbolic link, because anyone who can push to
+// the repository could point one at a private file.
 func readFile(dir, name string, limit int) (teamlist.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -136,7 +140,8 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 	return content, nil
 }
 
-// plainText returns the content of a file as it was signed. It makes a copy, which does not hold the padding.
+// plainText restores a file's content to the form that was signed, undoing changes to its encoding, line endings and
+// surrounding whitespace. It returns a copy, so that a heavily padded file does not stay in memory.
 func plainText(content []byte) []byte {
 	if slices.ContainsFunc(content, func(b byte) bool { return b == 0 || b == '\r' || b >= utf8.RuneSelf }) { // decoding is slow
 		content = textfile.Decode(content)
@@ -144,7 +149,7 @@ func plainText(content []byte) []byte {
 	return unfenced(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
 }
 
-// readBlocks reads one file of the released form.
+// readBlocks reads the signed blocks of a file in the old format, from before member lists formed a chain.
 func readBlocks(dir, name string) ([]block, error) {
 	content, err := readFile(dir, name, maxFile)
 	if err != nil {
@@ -195,13 +200,14 @@ func ParseKey(line string) (Key, error) {
 	return Key{Fingerprint: keys[0].Fingerprint, Line: line, Limited: keys[0].Kind() != wire.SignerFull}, nil
 }
 
-// KeyLine returns the line for a key of a person. It replaces the comment, which often names a computer.
+// KeyLine formats a user's key for the member list. It replaces the key's comment, which often names a workstation,
+// with the user's name.
 func KeyLine(key wire.Signer, person string) string {
 	key.Comment = person
 	return strings.TrimSpace(string(signerfile.Format([]wire.Signer{key})))
 }
 
-// ForMachines returns the list that the machines of a team without a chain get.
+// ForMachines returns the member list in the flat form that machines receive when the team has no chain.
 func ForMachines(v *View) signerfile.TeamList {
 	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, Returned: v.List.Returned}
 	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys

@@ -5,18 +5,20 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// Header begins every signed text. It binds the text to one team and one purpose.
+// Header starts every signed document. It names the team and the kind of document, so that a signature cannot be reused
+// for another team or purpose.
 type Header struct {
 	Kind string `toml:"kind,omitempty" json:"kind"`
 	Team string `toml:"team,omitempty" json:"team"`
-	// List is the number of the list that was in force at the time of signing. It is 0 in a List.
+	// List is the number of the member list that was current when the document was signed. It is 0 in a member list
+	// itself.
 	List int64 `toml:"list,omitzero" json:"list,omitempty"`
-	// Number counts the changes of the text's subject. For Settings and a Machine, it begins again with each list, so
-	// a person who has left cannot have used up the numbers.
+	// Number orders successive versions of the same thing. For settings and machines it restarts at 1 with each member
+	// list, so that a member cannot block later changes by signing the maximum number before leaving.
 	Number int64 `toml:"number,omitzero" json:"number"`
 }
 
-// Before reports whether h is an earlier version of the same subject than "other".
+// Before reports whether h is an older version than "other".
 func (h Header) Before(other Header) bool {
 	return h.List < other.List || (h.List == other.List && h.Number < other.Number)
 }
@@ -30,7 +32,7 @@ const (
 	KindComputer = "computer"
 )
 
-// List says who is in the team. An administrator of the previous list signs it.
+// List is a member list. It must be signed by someone who is an administrator in the previous list.
 type List struct {
 	Header
 	Previous string `toml:"previous,omitempty" json:"previous,omitempty"` // the SHA-256 of the previous list's text
@@ -48,7 +50,8 @@ type Settings struct {
 	Header
 	Plane string `toml:"plane,omitempty" json:"plane"`
 	Pin   string `toml:"pin,omitempty" json:"pin"` // as for --ca-pin
-	// AuthorizedKeys makes every machine keep the members' keys in authorized_keys, also a new one.
+	// AuthorizedKeys makes every machine, including those added later, keep the members' SSH keys in its
+	// authorized_keys file.
 	AuthorizedKeys bool   `toml:"authorized_keys,omitempty" json:"authorized_keys,omitempty"`
 	Depot          *Depot `toml:"depot,omitempty" json:"depot,omitempty"`
 }
@@ -62,30 +65,31 @@ type Depot struct {
 	Region string `toml:"region,omitempty" json:"region,omitempty"`
 }
 
-// Place returns the depot as package depot names it.
+// Place converts d to a depot.Location.
 func (d Depot) Place() depot.Location { return depot.Location(d) }
 
-// Addition is a further SSH key of a person, or the age key of one of the person's computers. The person signs it.
+// Addition is an extra SSH key, or a workstation's public age key, that a member adds for themselves and signs.
 type Addition struct {
 	Header
 	Person string `toml:"person" json:"person"`
 	Key    string `toml:"key" json:"key"`
 }
 
-// Person is a member with the additions that are valid.
+// Person is a member of the team, including the keys and workstations that they added for themselves.
 type Person struct {
 	Name    string   `json:"name"`
 	Admin   bool     `json:"admin"`
 	Keys    []Key    `json:"keys"`
-	Readers []string `json:"readers,omitempty"` // the public age keys of the person's computers
+	Readers []string `json:"readers,omitempty"` // the public age keys of the user's workstations
 }
 
 // Key is an SSH key of a Person.
 type Key struct {
 	Fingerprint string `json:"fingerprint"`
 	Line        string `json:"line"` // as in a file of signers
-	// Limited is true if the line narrows the key. Such a key signs nothing in the directory.
+	// Limited is true if Line restricts what the key may do. A limited key cannot sign anything in the directory.
 	Limited bool `json:"limited,omitempty"`
-	// AddedWith is the fingerprint of the person's key that signed this one. It is empty for a key of the List.
+	// AddedWith is set if the member added this key with fleet team add-key. It is the fingerprint of the key that
+	// signed the addition.
 	AddedWith string `json:"added_with,omitempty"`
 }

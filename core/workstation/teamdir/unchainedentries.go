@@ -13,7 +13,8 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// readUnchained reads a directory without a chain. "hasChain" says that it also has a chain, which the computer cannot trust.
+// readUnchained reads a directory in the old format, whose member lists form no chain. "hasChain" means that the
+// directory also contains new-format lists, which this workstation could not verify.
 func (r *reader) readUnchained(hasChain bool) error {
 	if teamlist.Digest(r.previous.View.Anchor).Valid() {
 		return ErrNotConfirmed
@@ -31,14 +32,15 @@ func (r *reader) readUnchained(hasChain bool) error {
 	return nil
 }
 
-// entryRule describes the entries of one kind.
+// entryRule tells readEntry how to validate one kind of entry: settings or a machine.
 type entryRule[T document] struct {
 	kind   string
 	header func(*T) Header
 	check  func(*T) error
 }
 
-// readEntry returns the entry in a file, or else the one that was accepted before (invariant 3), or nil.
+// readEntry returns the entry in a file. If the file is missing, invalid or rolled back, it returns "kept", the entry
+// accepted earlier (invariant 3). It returns nil if neither is valid.
 func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRule[T]) *Signed[T] {
 	if kept != nil && !r.counts(kept.Signer) {
 		kept = nil

@@ -12,7 +12,7 @@ import (
 
 func listFile(number int64) string { return filepath.Join(ListsDir, fmt.Sprintf("%04d", number)) }
 
-// signedList is a list with the digest by which the next list names it.
+// signedList is a member list with its signer and digest. The next list refers to it by that digest.
 type signedList struct {
 	List
 	signer string
@@ -69,10 +69,11 @@ func checkList(list *List) error {
 	return list.Check()
 }
 
-// followLists puts the last list that counts into the view (invariant 1).
+// followLists verifies the member lists in order, and puts the last valid one into the view. It does so only if the
+// sequence includes the list or the signer that this workstation already trusts (invariant 1).
 func (r *reader) followLists() error {
 	v := &r.next.View
-	accepted := v.List.Number // 0 for a computer that has accepted nothing
+	accepted := v.List.Number // 0 for a workstation that has accepted nothing
 	confirmed := false
 	var last *signedList
 	var broken error

@@ -12,12 +12,13 @@ import (
 	"filippo.io/age"
 )
 
-// maxComputers is how many computers of one person can read output. The latest ones count.
+// maxComputers limits how many of a user's workstations can decrypt the team's output. If there are more, the most
+// recently added ones are used.
 const maxComputers = 16
 
 func personFile(name string) string { return filepath.Join(PeopleDir, name) }
 
-// readPeople puts the members into the view, each with the additions that count.
+// readPeople fills in View.People with the members and the keys and workstations that they validly added.
 func (r *reader) readPeople() {
 	v := &r.next.View
 	for _, m := range v.List.Members {
@@ -33,7 +34,7 @@ func (r *reader) readPeople() {
 	}
 }
 
-// additionsOf returns the additions in a person's file and those accepted before, in the order of their numbers.
+// additionsOf returns the additions in a user's file and those accepted before, in the order of their numbers.
 func (r *reader) additionsOf(name string) []Signed[Addition] {
 	var all []Signed[Addition]
 	for _, a := range r.previous.Additions {
@@ -55,7 +56,7 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 			r.refuse(personFile(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
 			continue
 		}
-		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions judges the signer further
+		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions checks the signer
 		if err == nil {
 			err = checkAddition(&found.Value, r.next.View.List.Team, name)
 		}
@@ -84,8 +85,8 @@ func checkAddition(a *Addition, id, person string) error {
 	return checkHeader(a.Header, KindComputer, id)
 }
 
-// applyAdditions gives a person the additions that one of the person's own keys has signed. A key is always added
-// before it signs, so one pass suffices.
+// applyAdditions adds keys and workstations to a user, provided that one of the user's own full keys signed them. An
+// added key can sign further additions, but those come later in the order, so one pass is enough.
 func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 	v := &r.next.View
 	for _, a := range additions {
@@ -110,12 +111,13 @@ func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 	person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
 }
 
-// HasComputer reports whether the directory has one of a person's Readers. A computer can know an addition that the file has lost.
+// HasComputer reports whether the user's file in the directory still lists a workstation's public key. Person.Readers
+// alone cannot tell, because it also keeps accepted workstations that have since vanished from the file.
 func (v *View) HasComputer(person, reader string) bool {
 	if v.Mode().HasChain() {
-		return true // the view has only the checkout's computers
+		return true // with a chain, Readers lists only workstations that are in the directory
 	}
-	blocks, _ := readBlocks(v.Dir, personFile(person)) // a file that is not valid has nothing
+	blocks, _ := readBlocks(v.Dir, personFile(person)) // treat an invalid file as empty
 	return slices.ContainsFunc(blocks, func(b block) bool { return bytes.Contains(b.text, []byte(reader)) })
 }
 

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// header returns the header of the next entry in a file.
+// header returns the header for the next version of the entry in a file.
 func (w Writer) header(kind, file string) Header {
 	list := &w.Accepted.View.List
 	header := Header{Kind: kind, Team: list.Team, List: list.Number, Number: 1}
@@ -20,7 +20,6 @@ func (w Writer) header(kind, file string) Header {
 	return header
 }
 
-// settings writes the settings. It sets the header.
 func (w Writer) settings(s Settings) error {
 	s.Header = w.header(KindSettings, SettingsFile)
 	if err := checkSettings(&s); err != nil {
@@ -29,7 +28,6 @@ func (w Writer) settings(s Settings) error {
 	return write(w, SettingsFile, s)
 }
 
-// machine writes the entry of a machine. It sets the header.
 func (w Writer) machine(m Machine) error {
 	m.Header = w.header(KindMachine, machineFile(m.ID))
 	if err := checkMachine(&m, m.ID); err != nil {
@@ -38,7 +36,8 @@ func (w Writer) machine(m Machine) error {
 	return write(w, machineFile(m.ID), m)
 }
 
-// restoreUnchained writes the accepted entries that the directory has lost, and returns their number.
+// restoreUnchained re-signs and writes the accepted entries that are missing from the directory, and returns their
+// number.
 func (w Writer) restoreUnchained() (restored int, err error) {
 	a := w.Accepted
 	if a.Lost[SettingsFile] {
@@ -59,7 +58,7 @@ func (w Writer) restoreUnchained() (restored int, err error) {
 	return restored, nil
 }
 
-// addUnchained appends a key to a person's file.
+// addUnchained appends a key to a user's file.
 func (w Writer) addUnchained(person, kind, key string) error {
 	addition := Addition{Header: w.header(kind, personFile(person)), Person: person, Key: key}
 	for _, a := range w.Accepted.Additions {
@@ -100,7 +99,8 @@ func (w Writer) changeUnchained(withSettings bool, settings Settings, machines [
 	return nil
 }
 
-// replaceUnchainedList signs the entries again whose signer does not count under the new list.
+// replaceUnchainedList is ReplaceList for a team without a chain. The old format has no adoption, so it re-signs each
+// entry whose signer the new list removes or limits.
 func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced Replaced, err error) {
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err

@@ -21,10 +21,11 @@ const (
 	MachinesDir  = "machines"
 	SettingsDir  = "settings"
 	KeysDir      = "keys"
-	SettingsFile = "plane" // in the released form
+	SettingsFile = "plane" // only in the old format, without a chain
 )
 
-// View is what a computer has accepted of a team's directory, without the machines. Every command reads it.
+// View is a summary of what this workstation has accepted from the team's directory. It omits the machines, because
+// every command reads it.
 type View struct {
 	Dir   string `json:"dir"`
 	Stamp string `json:"stamp"` // the result of Stamp before the directory was read
@@ -33,10 +34,11 @@ type View struct {
 
 	List       List   `json:"list"`
 	ListDigest string `json:"list_digest"`
-	ListSigner string `json:"list_signer"` // the fingerprint with which a new computer confirms the team
-	// Anchor is the pin, or the fingerprint of the administrator's key, with which this computer confirmed the team.
+	ListSigner string `json:"list_signer"` // the fingerprint of the key that signed List
+	// Anchor is the pin, or the fingerprint of the administrator's key, with which this workstation confirmed the team.
 	Anchor string `json:"anchor"`
-	// Behind is true if the directory does not end with List. This computer then writes nothing into it.
+	// Behind is true if the directory no longer contains List, for example after checking out an old commit. This
+	// workstation then signs no changes.
 	Behind bool `json:"behind,omitempty"`
 
 	People   []Person  `json:"people"`
@@ -47,22 +49,25 @@ type View struct {
 	Chain *ChainView `json:"chain,omitempty"`
 }
 
-// ChainView is the part of a View that only a team with a chain has.
+// ChainView holds the extra fields of a View for a team whose member lists form a chain (see Mode).
 type ChainView struct {
 	Identity teamlist.Digest `json:"identity"`
 	Pin      teamlist.Digest `json:"pin"` // the digest of View.List
 	Key      string          `json:"key"` // the team's public age key
-	// Carrier is that of the list. An older fleet rejects the field, and prints its name.
+	// Carrier says whether git or the depot distributes the directory. The odd JSON name is a message: an older fleet
+	// rejects the unknown field and prints its name.
 	Carrier teamlist.Carrier `json:"carrier_that_needs_a_newer_fleet,omitempty"`
-	// Unsealed has the members' computers for which the directory lacks the private key of Key.
+	// Unsealed lists the member workstations, by public key, for which nobody has encrypted the team's current private
+	// key yet.
 	Unsealed []string `json:"unsealed,omitempty"`
-	// Sides has the other sides of a fork that the directory has.
+	// Sides lists the other branches if the member list has forked.
 	Sides []Side `json:"sides,omitempty"`
-	// Withheld is true if this computer must give no list to a machine or a depot, because the members' rights are unclear.
+	// Withheld is true if a fork or a missing member list makes it unclear who has access. This workstation then sends
+	// no member list to machines or the depot.
 	Withheld bool `json:"withheld,omitempty"`
 }
 
-// Side is the last list of one side of a fork.
+// Side describes the newest member list on one branch of a fork.
 type Side struct {
 	Pin    teamlist.Digest `json:"pin"`
 	Number int64           `json:"number"`
@@ -77,7 +82,7 @@ func (v *View) HasBuiltInDepot() bool {
 	return v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket == ""
 }
 
-// Holder returns the person who has this key, and the key. Both are nil if nobody in the team has it.
+// Holder returns the user who has this key, and the key. Both are nil if nobody in the team has it.
 func (v *View) Holder(fingerprint string) (*Person, *Key) {
 	for i := range v.People {
 		keys := v.People[i].Keys
@@ -89,7 +94,7 @@ func (v *View) Holder(fingerprint string) (*Person, *Key) {
 	return nil, nil
 }
 
-// Names returns the names of the people by the fingerprints of their keys. It marks the keys that were removed.
+// Names maps key fingerprints to user names. For a removed key, it appends " (removed)" to the name.
 func (v *View) Names() map[string]string {
 	names := map[string]string{}
 	for _, f := range v.List.Former {
@@ -103,7 +108,7 @@ func (v *View) Names() map[string]string {
 	return names
 }
 
-// Readers returns the age keys of all computers.
+// Readers returns the public age keys of all members' workstations.
 func (v *View) Readers() []string {
 	var readers []string
 	for _, p := range v.People {
@@ -124,10 +129,10 @@ func Stamp(dir string) string {
 	}
 	add(SettingsFile)
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir, ImagesDir} {
-		found, _ := names(dir, sub) // the reader of the directory reports the error
+		found, _ := names(dir, sub) // Read reports the error
 		for _, name := range found {
 			add(filepath.Join(sub, name))
-			if strings.HasSuffix(name, fencedSuffix) { // the view of an older fleet lacks this file, and must not look current
+			if strings.HasSuffix(name, fencedSuffix) { // differ from an older fleet's stamp, because its stored view omits this file
 				fmt.Fprintln(h, fencedSuffix)
 			}
 		}
@@ -135,7 +140,8 @@ func Stamp(dir string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Confirmation returns the flag with which a new computer confirms the team.
+// Confirmation returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
+// sha256:…".
 func (v *View) Confirmation() string {
 	if v.Mode().HasChain() {
 		return "--team-pin " + string(v.Chain.Pin)
@@ -143,7 +149,7 @@ func (v *View) Confirmation() string {
 	return "--team-admin " + v.ListSigner
 }
 
-// SignerName returns the name of the person who has or had a key, or else its fingerprint.
+// SignerName returns the name of the user who has or had a key, or else its fingerprint.
 func (v *View) SignerName(fingerprint string) string {
 	return cmp.Or(v.Names()[fingerprint], fingerprint)
 }

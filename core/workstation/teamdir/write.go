@@ -16,19 +16,20 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Writer writes the successors of what a computer has accepted. It does not update Accepted, so it writes each subject
-// at most once. The caller reads the directory again afterwards.
+// Writer signs new files and adds them to the team's directory. It numbers them after the state in Accepted, which it
+// does not update. So the caller must Read the directory again before changing the same thing twice.
 type Writer struct {
 	Accepted *Accepted
 	Key      teamlist.SigningKey
-	// Computer is the public age key of the writer's computer, and TeamKeys are the team's private keys that it has.
+	// Computer is this workstation's public age key. TeamKeys are the team's private keys that this workstation holds.
 	Computer string
 	TeamKeys []*depot.Key
-	// Writing gets each new file of a team with a chain, before the directory does. It can be nil.
+	// Writing, if not nil, is called with each new file before the file is written to the directory. It is used to
+	// queue uploads (see Outbox.Add). It is not called for a team without a chain.
 	Writing func(name string, f teamlist.File) error
 }
 
-// target is a directory of a team with a chain, as a place for new files.
+// target writes files into the directory of a team with a chain. For an upgraded team, it applies fenced to them.
 type target struct {
 	dir      string
 	upgraded bool
@@ -56,7 +57,7 @@ func (t target) writeList(s *teamlist.Signed) error {
 	return t.write(chainListFile(s), s.File)
 }
 
-// NeedsAdmin reports whether only an administrator can replace the accepted settings by these.
+// NeedsAdmin reports whether changing the team's settings to s requires an administrator.
 func (a *Accepted) NeedsAdmin(s Settings) bool {
 	c := change{Settings: new(settingsChangeOf(a.settings(), s))}
 	return a.View.Mode().HasChain() && c.needsAdmin()
@@ -69,8 +70,8 @@ func (a *Accepted) settings() Settings {
 	return a.Settings.Value
 }
 
-// Change writes what differs from the accepted settings and machines, and returns the number of entries that it has
-// changed. With a chain, that takes one signature.
+// Change writes the settings and machines that differ from the accepted state, and returns how many entries changed.
+// For a team with a chain, they all go into one file with one signature.
 func (w Writer) Change(settings Settings, machines []Machine) (entries int, err error) {
 	was := w.Accepted
 	var c change
@@ -97,7 +98,7 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 	return entries, w.writeChange(c)
 }
 
-// nextHeader returns the header of a change that follows all accepted ones.
+// nextHeader returns a header that orders a new change after all accepted changes.
 func (w Writer) nextHeader() Header {
 	was := w.Accepted
 	h := Header{Kind: kindChange, Team: string(was.View.Chain.Identity), List: was.View.List.Number, Number: 1}
@@ -128,13 +129,14 @@ func (w Writer) writeChange(c change) error {
 	return w.target().write(filepath.Join(sub, name), f)
 }
 
-// Restore writes the accepted files that the directory has lost, and returns their number. With a chain, it signs nothing.
+// Restore writes back the accepted files that are missing from the directory, and returns their number. A team with a
+// chain keeps the signed originals, so nothing needs to be signed again.
 func (w Writer) Restore() (restored int, err error) {
 	a := w.Accepted
 	if !a.View.Mode().HasChain() {
 		return w.restoreUnchained()
 	}
-	w.Writing = nil // the files can have come from a branch
+	w.Writing = nil // do not upload them: they may come from a git branch that the team never merged
 	for name := range a.Lost {
 		if err := w.target().write(name, a.Chain.Files[name]); err != nil {
 			return restored, err
@@ -144,11 +146,12 @@ func (w Writer) Restore() (restored int, err error) {
 	return restored, nil
 }
 
-// AddLists writes those of the files that are valid lists of a team with a chain, and returns how many of them are new.
+// AddLists writes the files that are valid member lists and not yet known, and returns how many it wrote. The team must
+// have a chain.
 func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 	chain := w.Accepted.Chain.chain
 	known := chain.All()
-	chain.Add(files) // the others are skipped
+	chain.Add(files) // invalid files are ignored
 	for _, s := range chain.All() {
 		if slices.Contains(known, s) {
 			continue
@@ -161,7 +164,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 	return added, nil
 }
 
-// Add gives a person a key of the kind KindKey or KindComputer.
+// Add signs and writes an extra SSH key (KindKey) or a workstation's public age key (KindComputer) for a user.
 func (w Writer) Add(person, kind, key string) error {
 	v := &w.Accepted.View
 	if !v.Mode().HasChain() {
@@ -213,8 +216,8 @@ func writeFile(dir, name string, content []byte) error {
 	return nil
 }
 
-// checkSubdirectory creates the directory if it is missing. It refuses a symbolic link, with which somebody who can push
-// could direct a write to another place of the person's computer.
+// checkSubdirectory creates a subdirectory if it is missing. It refuses a symbolic link, because anyone who can push to
+// the repository could use one to redirect fleet's writes elsewhere on the user's workstation.
 func checkSubdirectory(path string) error {
 	if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -226,5 +229,6 @@ func checkSubdirectory(path string) error {
 	return err
 }
 
-// uniqueName returns a name that no other content gets. It covers the signature, because two people can sign the same text.
+// uniqueName appends a short digest of the file to prefix. The digest includes the signature, because two members may
+// sign identical text.
 func uniqueName(prefix string, f teamlist.File) string { return prefix + "-" + digestOf(f)[:12] }
