@@ -19,13 +19,13 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// acceptedFile holds a teamdir.Accepted. The other files of a team's state are derived from it.
+// acceptedFile stores the teamdir.Accepted for a team. writeDerived generates the other state files from it.
 const acceptedFile = "accepted.json"
 
-// Read verifies a directory, and stores what this computer accepts of it. "pin" is as for Accept.
+// Read verifies a team's directory, and stores what this workstation accepts from it. See Accept for "pin".
 //
-// A directory keeps the team that it had, so somebody who can push cannot put
-// another team in its place.
+// Once a path is known to hold one team, Read accepts only that team there. Otherwise anyone who can push to the
+// repository could swap in a different team.
 func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	known, err := dirs.TeamAt(dir)
 	if err != nil {
@@ -43,7 +43,7 @@ func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	return err
 }
 
-// Identify returns what a directory says about itself. Nothing confirms it yet.
+// Identify reports which team a directory claims to belong to. The result is unverified.
 func Identify(dir, pin string) (teamdir.Origin, error) {
 	origin, err := teamdir.Identify(dir, pin)
 	switch {
@@ -59,14 +59,17 @@ func Identify(dir, pin string) (teamdir.Origin, error) {
 	return origin, nil
 }
 
-// CodeUnconfirmed means that a person must confirm the team on this computer.
+// CodeUnconfirmed means that this workstation has not verified the team yet, so the user must supply a pin or an
+// administrator's fingerprint.
 const CodeUnconfirmed = "team_unconfirmed"
 
-// errChained tells Accept that the team has got a chain, whose state is stored in another file.
+// errChained tells Accept that the team's member lists now form a chain. Accept then starts over, because it stores
+// such a team in a different state file.
 var errChained = errors.New("the team already uses chained member lists")
 
-// Accept verifies a directory against what this computer has already accepted of the team, and stores the result. "pin" is
-// a pin, a fingerprint, or "". A fingerprint counts only for a team that is new to this computer.
+// Accept verifies a team's directory against what this workstation accepted before, and stores the result. "pin" is a
+// member list's pin, an administrator's fingerprint, or "". A fingerprint is used only if the team is new to this
+// workstation.
 func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
@@ -136,8 +139,8 @@ func unconfirmedTeam(dir, pin string) error {
 		WithSteps(remedy.Fix("update your copy of the directory, and compare the fingerprint with the output of fleet team status on an administrator's workstation"))
 }
 
-// writeDerived writes the state files that commands read. It writes the view last, because the view's stamp marks the
-// other files as current.
+// writeDerived writes the state files that other commands read. It writes the view last, because commands take an
+// up-to-date stamp in the view to mean that all the files are current.
 func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
 	if err := writeState(state, hostkey.TeamPinsFile, teamPins(a.Live())); err != nil {
 		return err
@@ -170,7 +173,7 @@ func writeState[T any](dir, name string, value T) error {
 	return durable.WriteFile(filepath.Join(dir, name), text, 0o600)
 }
 
-// teamPins returns each pin of the machines once.
+// teamPins returns the host key pins of all machines, without duplicates.
 func teamPins(machines []teamdir.Machine) []hostkey.Entry {
 	var entries []hostkey.Entry
 	seen := map[teamdir.Pin]bool{}

@@ -15,30 +15,34 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Access says what one key, person or token can do, where, and until when.
+// Access describes what one key, user or token can do, on which machines, and until when.
 type Access struct {
 	Name string `json:"name"`
-	// Role is administrator, member, limited or viewer for a key of the list. It is signer, person or token for an access
-	// that the list does not explain.
+	// Role is administrator, member, limited or viewer for a key in the member list. For access from outside the member
+	// list, it is "signer" (a key on a machine), "user" (a login at the plane) or "token".
 	Role   string    `json:"role"`
 	Listed bool      `json:"listed"`
 	Key    string    `json:"key,omitempty"` // a fingerprint
 	May    string    `json:"may"`
 	Until  wire.Time `json:"until,omitzero"`
-	// Everywhere means all machines of the team. Otherwise Machines has their names.
+	// Everywhere is true if the access applies to all of the team's machines. Otherwise Machines names them.
 	Everywhere bool     `json:"everywhere"`
 	Machines   []string `json:"machines,omitempty"`
-	// Lacking has the machines that match Selector now, and on which the key does not count.
+	// Selector is the label selector that was given with --on. It was resolved when the key was added, so Lacking names
+	// the machines that match it now but on which the key has no access.
 	Selector string   `json:"selector,omitempty"`
 	Lacking  []string `json:"lacking,omitempty"`
-	// OlderAgents has the machines that run nothing for the key, because their agents do not know its limits.
+	// OlderAgents names the machines that refuse the key's orders because their agents are too old to enforce its
+	// limits.
 	OlderAgents []string `json:"older_agents,omitempty"`
-	// Person and PlaneRole say as whom the key logs in. They are empty if it does not, or if the caller may not know.
+	// Person and PlaneRole are the user and role that the key logs in as at the plane. They are empty if the key has no
+	// login, or if the caller may not list users.
 	Person    string `json:"person,omitempty"`
 	PlaneRole string `json:"plane_role,omitempty"`
 }
 
-// Registers is what the plane says about access. A part that the caller may not read is empty.
+// Registers holds the plane's records of who has access: its users, its tokens and each machine's signers. A field is
+// empty if the caller may not read it.
 type Registers struct {
 	Persons wire.Persons
 	Tokens  []wire.Token
@@ -46,7 +50,8 @@ type Registers struct {
 	Older   map[string]string              // the names of the machines without wire.FeatureAccess, by ID
 }
 
-// ListAccess returns the keys of the list, followed by the signers, logins and tokens that the list does not explain.
+// ListAccess returns the access of each key in the member list, followed by any signers, logins and tokens that exist
+// outside the list.
 func ListAccess(v *teamdir.View, machines []teamdir.Machine, r Registers, now time.Time) (all []Access) {
 	machines, _ = Scope{}.Choose(machines) // an empty selector is valid
 	for _, member := range v.People {
@@ -106,7 +111,7 @@ func (a *Access) addLogin(persons []wire.Person) {
 	}
 }
 
-// unlistedSigners returns the keys that have more rights on a machine than the list gives them.
+// unlistedSigners returns the keys that have more rights on some machine than the member list gives them.
 func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[string]wire.MachineSigners) []Access {
 	found := map[wire.ReportedSigner]Access{}
 	listed := v.List.Keys()
@@ -135,13 +140,13 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 	})
 }
 
-// isWidened reports whether a machine gives a key more rights than the list does.
+// isWidened reports whether a machine gives a key more rights than the member list does.
 func isWidened(listed, reported wire.SignerKind) bool {
 	narrowestFirst := []wire.SignerKind{wire.SignerLimited, wire.SignerOrdersOnly, wire.SignerFull}
 	return slices.Index(narrowestFirst, reported) > slices.Index(narrowestFirst, listed)
 }
 
-// laterEnd returns the later of two ends. The zero time means no end.
+// laterEnd returns the later of two expiry times. The zero time means "never expires".
 func laterEnd(a, b wire.Time) wire.Time {
 	if timeGain(a.Time, b.Time) == "" {
 		return a
@@ -149,7 +154,8 @@ func laterEnd(a, b wire.Time) wire.Time {
 	return b
 }
 
-// unlistedAtPlane returns the plane's keys that the list lacks, its open invitations, and its tokens.
+// unlistedAtPlane returns the access at the plane that is outside the member list: login keys that belong to no member,
+// open invitations, and unexpired tokens.
 func unlistedAtPlane(v *teamdir.View, r Registers, now time.Time) (all []Access) {
 	for _, p := range r.Persons.Persons {
 		for _, key := range p.Keys {
@@ -169,7 +175,7 @@ func unlistedAtPlane(v *teamdir.View, r Registers, now time.Time) (all []Access)
 	return all
 }
 
-// EndingSoon returns the keys whose time runs out within two weeks, the earliest first. v can be nil.
+// EndingSoon returns the keys that expire within two weeks, earliest first. v can be nil.
 func EndingSoon(v *teamdir.View, now time.Time) (ending []KeyEnd) {
 	if v == nil {
 		return nil
@@ -183,22 +189,23 @@ func EndingSoon(v *teamdir.View, now time.Time) (ending []KeyEnd) {
 	return ending
 }
 
-// KeyEnd says when a member's key ends.
+// KeyEnd says when a member's key expires.
 type KeyEnd struct {
 	Name  string    `json:"name"`
 	Key   string    `json:"key"` // a fingerprint
 	Until wire.Time `json:"until"`
-	// OneOfSeveral means that the member has a key with another end, or without one.
+	// OneOfSeveral is true if the member has another key with a different expiry, so that a command to extend this key
+	// must name it.
 	OneOfSeveral bool `json:"-"`
 }
 
-// EndOf describes the end of a listed key. The key must have an end.
+// EndOf describes when a key in the member list expires. The key must have an expiry time.
 func EndOf(v *teamdir.View, key teamlist.Key) KeyEnd {
 	differs := func(other teamlist.Key) bool { return other.Comment == key.Comment && !other.End().Equal(key.End()) }
 	return KeyEnd{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
 }
 
-// ExtendCommand returns the shell command that extends the key until a day.
+// ExtendCommand returns the shell command that extends the key's validity until the given day.
 func (k KeyEnd) ExtendCommand(day time.Time) string {
 	words := []string{"fleet", "team", "add", k.Name, "--until", day.Format(time.DateOnly)}
 	if k.OneOfSeveral {

@@ -11,14 +11,14 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Addition gives a member further keys or another role. A member who is new joins the team.
+// Addition describes a fleet team add: it adds a new member, or gives an existing member more keys or a different role.
 type Addition struct {
 	Name     string
 	Admin    bool
-	AdminSet bool // Admin counts
+	AdminSet bool // whether to apply Admin; if false, the role is unchanged
 }
 
-// NextList returns the list after the addition of these keys.
+// NextList returns the member list with the addition applied and these keys added.
 func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, error) {
 	list := v.List.Clone()
 	if list.Member(a.Name) == nil {
@@ -49,8 +49,9 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 	return list, nil
 }
 
-// WithPresentRights returns the named keys with the rights that the member has now, or all of the member's keys if none
-// is named. A listed key needs only its fingerprint. A new key gets the rights of the member's other keys.
+// WithPresentRights implements --keep-limits. It returns the named keys with the limits that the member currently has,
+// or all of the member's keys if none is named. A key that is already in the member list can be named by its
+// fingerprint alone. A new key copies the limits of the member's other keys.
 func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer) (keys []wire.Signer, _ error) {
 	listed := ListedKeys(roster, a.Name)
 	if len(listed) == 0 {
@@ -87,11 +88,11 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 	return keys, nil
 }
 
-// warnAtPercent is the share of a limit from which an addition warns.
+// warnAtPercent is how full, in percent of a size limit, a team must be before CheckSize warns.
 const warnAtPercent = 75
 
-// CheckSize returns a warning or an error if the next list takes the team near or past a limit. A list that gives no
-// right always passes.
+// CheckSize returns a warning if the next member list brings the team close to a size limit, and an error if it exceeds
+// one. A list that grants nothing new always passes, so that keys can be removed from a full team.
 func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, err error) {
 	if size.Percent() < warnAtPercent || next.Within(was) {
 		return "", nil

@@ -12,14 +12,15 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// arrivalsFile holds a teamdir.Arrivals. The lock of the accepted state covers it.
+// arrivalsFile stores a teamdir.Arrivals. It is protected by the same lock as acceptedFile.
 const arrivalsFile = "chain-arrivals.json"
 
-// damagedSuffix marks a record that could not be read.
+// damagedSuffix is appended to the name of an arrivalsFile that could not be read.
 const damagedSuffix = ".damaged"
 
-// readArrivals returns the record for the stored state "a". Without a record, all files of that state count as having
-// arrived when it was stored. It sets an unreadable record aside, because that must not stop a removal.
+// readArrivals returns the record of when this workstation accepted each file in "a". If there is no record yet, it
+// starts one that dates every file to when "a" was stored. It renames a damaged record and starts again rather than
+// failing, because the user may urgently need to remove a stolen key.
 func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) {
 	arrivals := new(teamdir.Arrivals)
 	path := filepath.Join(state, arrivalsFile)
@@ -40,7 +41,8 @@ func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) 
 	return arrivals, writeState(state, arrivalsFile, arrivals)
 }
 
-// recordArrivals must run before "next" is stored, because the replaced files are only in the earlier state.
+// recordArrivals records which files change between "was" and "next". Call it before storing "next", because "was" may
+// hold the only copy of the replaced files.
 func recordArrivals(state string, was, next *teamdir.Accepted) error {
 	arrivals, err := readArrivals(state, was)
 	if err != nil || !arrivals.Record(was, next, time.Now()) {
@@ -49,7 +51,8 @@ func recordArrivals(state string, was, next *teamdir.Accepted) error {
 	return writeState(state, arrivalsFile, arrivals)
 }
 
-// StateAt returns what this computer had accepted of a team at a time. It accepts nothing new.
+// StateAt returns the team's state as this workstation had accepted it at t. It does not accept any new files from the
+// directory.
 func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepted, error) {
 	if !v.Mode().HasChain() {
 		return nil, errSinceWithoutChain()

@@ -16,15 +16,16 @@ type UnexplainedKey struct {
 	Machines    []string `json:"machines"`
 }
 
-// confirmations compares what machines have signed with a team's chain (R49).
+// confirmations checks whether removed keys are really gone, by comparing the machines' signed reports with the team's
+// member lists (R49).
 type confirmations struct {
-	inForce   *teamlist.InForce              // nil if this computer gives out no list
+	inForce   *teamlist.InForce              // nil if it is unclear which member list is current
 	names     map[string]string              // by ID
-	addresses map[string]string              // for orders, by ID; only of machines that lack the latest list
+	addresses map[string]string              // encryption keys by ID, only for machines that do not have the latest member list
 	reports   map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
-// listRemoves reports whether the digest names a list of the chain that has removed the key.
+// listRemoves reports whether the member list with this digest is in the team's chain and contains the given removal.
 func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Former) bool {
 	if inForce == nil {
 		return false
@@ -35,7 +36,7 @@ func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Forme
 	return list != nil && slices.ContainsFunc(list.Former, isIt)
 }
 
-// whereUnconfirmed returns the machines that accept a removed key, or may accept it.
+// whereUnconfirmed returns the machines that still accept a removed key, or have not proved that they dropped it.
 func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
@@ -64,7 +65,7 @@ func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	return key
 }
 
-// pastRights returns the rights that a key has had in each list of the chain.
+// pastRights returns a key's rights in every member list that ever contained it.
 func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
 	for _, list := range c.inForce.Lists() {
 		if key, found := teamlist.FindKey(list.Keys(), fingerprint); found {
@@ -74,16 +75,20 @@ func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
 	return rights
 }
 
-// followsChain reports whether a machine's report is complete and signed, and names a list that this computer has.
+// followsChain reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
+// names a member list that this workstation knows.
 func (c confirmations) followsChain(report wire.MachineSigners) bool {
 	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.Has(teamlist.Digest(report.Team.List))
 }
 
-// neverCounted reports whether no list has given a key a right on a machine, and the machine's signed report lacks the key.
-// A report does not show a key's limits, so a key in it may have got a right from fleet signers add.
+// neverCounted reports whether a removed key never had access to a machine, for example because --on excluded that
+// machine. Such a machine need not confirm the removal.
+//
+// The key must also be absent from the machine's report. Reports omit a key's limits, so a key that appears there may
+// have been given access with fleet signers add.
 func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
 	counts := func(key wire.Signer) bool {
-		mayBeHere := address == "" || key.CountsOn(address) // without the address, --on cannot rule the machine out
+		mayBeHere := address == "" || key.CountsOn(address) // --on identifies machines by encryption key, so without it assume a match
 		return mayBeHere && !key.ViewsOnly()
 	}
 	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {
@@ -94,7 +99,8 @@ func neverCounted(rights []wire.Signer, address string, report wire.MachineSigne
 	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.Team.Logins, key.Fingerprint)
 }
 
-// unexplained returns the signers that a former member may have added. There are none before the team's first removal.
+// unexplained returns the machines' signers that the member list does not account for. A removed member may have added
+// them to keep access. It returns nothing if the team has never removed a key.
 func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	if c.inForce == nil || len(c.inForce.Head.Former) == 0 {
 		return nil
@@ -114,7 +120,7 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	return keys
 }
 
-// explains reports whether the list accounts for a signer of a machine.
+// explains reports whether the member list accounts for one of a machine's signers.
 func (c confirmations) explains(signer wire.ReportedSigner) bool {
 	head := c.inForce.Head
 	key, isListed := teamlist.FindKey(c.inForce.Keys, signer.Fingerprint)
@@ -127,7 +133,7 @@ func (c confirmations) explains(signer wire.ReportedSigner) bool {
 	return isListed && !isWidened(key.Kind(), signer.Kind)
 }
 
-// otherSide returns the machines that have a list which this computer lacks.
+// otherSide returns the machines that report a member list that this workstation does not know.
 func (c confirmations) otherSide() (machines []string) {
 	for id, name := range c.names {
 		if team := c.reports[id].Team; team != nil && c.inForce != nil && !c.inForce.Has(teamlist.Digest(team.List)) {
@@ -138,7 +144,8 @@ func (c confirmations) otherSide() (machines []string) {
 	return machines
 }
 
-// whereAccepted is whereUnconfirmed for a team without a chain. It relies on the age of each report.
+// whereAccepted returns the machines that still accept a removed key or might, for a team without a chain. Such
+// machines do not report which member list they have, so it trusts any complete report that is newer than the removal.
 func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }

@@ -10,21 +10,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// The sizes of the texts in an order, in bytes.
+// Size limits, in bytes, for member lists that are sent inside an order.
 const (
-	maxOrderedList = 240 << 10 // it leaves an order room for the same lists before its signature
+	maxOrderedList = 240 << 10 // leaves space for a second copy, because an order also carries the lists outside its signed text
 	maxOrderedPin  = 400 << 10
-	// OrderStep is the room for lists in an order that does nothing else.
+	// OrderStep is how many bytes of member lists fit in an order that carries nothing else.
 	OrderStep = wire.MaxSealedOrder - 64<<10
 )
 
-// Delivery splits a team's lists into the messages that a machine or the depot gets (R49).
+// Delivery splits a team's member lists into messages that are small enough to send to a machine or the depot (R49).
 type Delivery struct {
-	List    signerfile.TeamList // for a party that may hold none
+	List    signerfile.TeamList // the complete form, for a recipient that has no member list yet
 	InForce *teamlist.InForce   // nil for a team without a chain
 }
 
-// IsLong reports whether the chain is too long to send it whole.
+// IsLong reports whether the chain of member lists is too long for one message.
 func (d Delivery) IsLong() bool { return d.InForce != nil && !d.InForce.FitsOneText() }
 
 func (d Delivery) textWith(u teamlist.Update) []byte {
@@ -33,7 +33,8 @@ func (d Delivery) textWith(u teamlist.Update) []byte {
 	return list.Format()
 }
 
-// Texts returns the messages for the depot, or for a machine over SSH. They must be sent in order.
+// Texts returns the messages that update the depot, or a machine over SSH, from the member list "known" to the current
+// one. They must be sent in order.
 func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
 	if !d.IsLong() {
 		return [][]byte{d.List.Format()}
@@ -44,7 +45,9 @@ func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
 	return texts
 }
 
-// OrderText returns the list to embed in an order, for a machine that may not have any list yet.
+// OrderText returns the member list to embed in an order, for a machine that may not have any list yet. If the whole
+// chain does not fit, it returns a shortened form. "takesSteps" says whether the agent is new enough to start from the
+// current list without the full chain.
 func (d Delivery) OrderText(takesSteps bool) []byte {
 	if d.FitsOrder() {
 		return d.List.Format()
@@ -52,14 +55,15 @@ func (d Delivery) OrderText(takesSteps bool) []byte {
 	if text := d.textWith(d.InForce.Pinned(0)); takesSteps && len(text) <= maxOrderedPin {
 		return text
 	}
-	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)) // the order brings the lists, like any other order
+	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)) // only name the current list; every order carries the missing lists separately
 }
 
-// FitsOrder reports whether the text of an order has room for all lists.
+// FitsOrder reports whether the whole chain of member lists fits in an order.
 func (d Delivery) FitsOrder() bool { return d.InForce == nil || len(d.List.Format()) <= maxOrderedList }
 
-// OrderTextFrom returns the list in the text of an order for a machine that holds the list "known". With "needsSteps", the
-// text only names the list in force, and steps must bring the lists first.
+// OrderTextFrom returns the update to embed in an order for a machine that has the member list "known". If the missing
+// lists do not fit, "needsSteps" is true and the text only names the current list. The caller must then send the
+// missing lists first, in separate orders.
 func (d Delivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSteps bool) {
 	if text := d.textWith(d.InForce.Update(known)); len(text) <= maxOrderedList {
 		return text, false
@@ -67,7 +71,8 @@ func (d Delivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSteps 
 	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)), true
 }
 
-// Difference says what a list changes on a machine, as far as its last report tells. "names" has people by fingerprint.
+// Difference describes how sending a member list would change a machine's signers, judging by the machine's last
+// report. "names" maps fingerprints to user names.
 func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners, names map[string]string) string {
 	if report.AgeS == nil || report.Incomplete {
 		return "the signers are not known"

@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// distrust writes the list of a removal with Distrust. It first names all that the keys have signed.
+// distrust carries out fleet team rm --distrust. It shows the user which of the stolen keys' changes will be kept and
+// which discarded, calls "agree", and then writes the new member list.
 func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.Roster, agree func() error) error {
 	plan, err := r.planDistrust(editor, roster)
 	if err != nil {
@@ -54,7 +55,8 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	return nil
 }
 
-// noteImages names the member's images, because a stolen file of an image can still ask for approval.
+// noteImages reminds the user of the disk images that the removed member built. An attacker who took an image file from
+// the stolen workstation could still use it to request to join.
 func (r *Removal) noteImages(s Printer, images []teamdir.Image) {
 	named := map[string]bool{}
 	for _, image := range images {
@@ -92,8 +94,9 @@ func noteAll(s Printer, heading string, lines []string) {
 	}
 }
 
-// RepeatRemovals signs again the deletions, retirements and removed labels whose signer has left the team. A thief may
-// have made them, so it prints them first, and signs only if confirm returns true.
+// RepeatRemovals re-signs the machine deletions, image retirements and label removals that were made by someone who has
+// since left the team, so that every workstation applies them. An attacker may have made them, so it prints them first
+// and signs only if confirm returns true.
 func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)) error {
 	if v := s.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
 		return nil
@@ -114,7 +117,7 @@ func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)
 	return editor.finishWrite(ctx, editor.RepeatRemovals())
 }
 
-// distrustUnchained writes the list of a removal with Distrust in a team without a chain.
+// distrustUnchained carries out fleet team rm --distrust for a team whose member lists form no chain.
 func (t *Editor) distrustUnchained(ctx context.Context, list teamdir.List) error {
 	choice, err := t.reviewDepot()
 	if err != nil {

@@ -12,31 +12,33 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// joinedDepotFile has the depot.Location that the team had when this computer first accepted it.
+// joinedDepotFile stores the depot.Location that the team used when this workstation joined it.
 const joinedDepotFile = "joined-depot.json"
 
-// depotFacts decide about a depot that a distrusted key has chosen. The zero Location means no depot.
+// depotFacts holds what is needed to choose the team's depot after a stolen key is removed, since the attacker may have
+// pointed the team at their own depot. A zero Location means no depot.
 type depotFacts struct {
 	current depot.Location // the team's depot now
-	joined  depot.Location // the team's depot when this computer joined
-	own     depot.Location // the depot that the person has chosen on this computer
+	joined  depot.Location // the team's depot when this workstation joined
+	own     depot.Location // the depot that the user has chosen on this workstation
 }
 
-// trusted returns the team's depot after the removal.
+// trusted returns the depot that the team should use once the stolen key is removed.
 func (f depotFacts) trusted() depot.Location {
 	switch {
 	case f.joined.URL == "":
-		return f.own // this computer knows of no other depot
+		return f.own // this workstation knows of no other depot
 	case f.current == f.joined:
-		return f.current // the person has confirmed it together with the team
+		return f.current // unchanged since the user verified the team
 	}
-	return cmp.Or(f.own, f.joined) // a thief may have made the later choice
+	return cmp.Or(f.own, f.joined) // the depot changed since then, possibly by the attacker
 }
 
 // depotChoice is the team's depot before and after a removal. The zero value changes and prints nothing.
 type depotChoice struct {
 	before, after depot.Location
-	// knownSince is set if this computer only knows that the team had "after" at that time.
+	// knownSince is set if this workstation has no record of the depot that it joined with. "after" then comes from the
+	// oldest state that it remembers, which dates from this time.
 	knownSince time.Time
 }
 
@@ -51,7 +53,7 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	_ = durable.ReadJSON(joinedFile, &facts.joined) // a damaged file must not stop a removal
 	if own != nil && !t.isOtherPlanes(*own) {
 		facts.own = *own
-	} else if !localstate.Exists(joinedFile) { // an older fleet has joined the team
+	} else if !localstate.Exists(joinedFile) { // this workstation joined with an older fleet, which did not write the file
 		facts.joined, choice.knownSince = t.earliestDepot(state)
 	}
 	choice.before = facts.current
@@ -59,7 +61,8 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	return choice, nil
 }
 
-// isOtherPlanes reports whether the person may have chosen a depot for another plane. All planes share that choice.
+// isOtherPlanes reports whether the depot that the user chose may be meant for a different plane. A workstation stores
+// only one depot choice, however many planes it uses.
 func (t *Editor) isOtherPlanes(own depot.Location) bool {
 	return own != depotOf(&t.Accepted.View) && len(t.session.Dirs.KnownPlanes()) > 1
 }
@@ -71,8 +74,8 @@ func depotOf(v *teamdir.View) depot.Location {
 	return v.Settings.Depot.Place()
 }
 
-// earliestDepot returns the depot at the start of this computer's record of arrivals, and that time. It returns no depot if
-// the record is unusable.
+// earliestDepot returns the team's depot in the oldest state that this workstation remembers (see teamdir.Arrivals),
+// and the time of that state. It returns zero values if that history is unusable.
 func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Time) {
 	arrivals, err := readArrivals(state, t.Accepted)
 	if err != nil {
@@ -119,7 +122,8 @@ func useDepotCommand(at depot.Location) string {
 	return printable.Shell(words...)
 }
 
-// apply notes the change as fleet depot use does. The command saves it when it ends.
+// apply switches to the chosen depot, as fleet depot use would. The change is only queued here, and is signed for the
+// team when the command finishes.
 func (c depotChoice) apply(s Session) error {
 	if c.after == c.before {
 		return nil

@@ -1,23 +1,23 @@
-// Package team decides what the commands do with a team: what this computer accepts of the directory, which changes it
-// saves there, who is added or removed, what is left of a removal, and which lists a machine gets.
+// Package team implements the team commands: reading the team's directory, saving local changes to it, adding and
+// removing members, checking that a removal has taken effect everywhere, and preparing member lists for machines.
 //
-// The decisions are functions of plain data. An Editor reads the directory before them, and signs after them. Package
-// teamdir has the files and their rules, and package localstate keeps this computer's state. This package must not know a
-// command line: it asks nothing, defines no flag, and reports through a Printer.
+// The decisions are made by pure functions. An Editor reads the directory beforehand, and signs the result afterward.
+// Package teamdir defines the files, and package localstate stores this workstation's state. This package must not depend
+// on the command line: it never prompts, defines no flags, and prints only through a Printer.
 //
 // # What a key may do
 //
 // roleOf gives each key one role. Machines and the depot enforce the same rights with package teamlist.
 //
-//	role           key                               orders         signs entries,       signs  login at the plane
-//	                                                                gets the team's key  lists  (loginOf)
-//	viewer         has --view                        none           no                   no     limited
-//	limited        has another limit                 within limits  no                   no     limited
-//	member         has no limit                      all            yes                  no     operator
-//	administrator  no limit, listed with --admin     all            yes                  yes    owner
+//	role           key                               orders         signs entries,       signs         login at the
+//	                                                                gets the team's key  member lists  plane (loginOf)
+//	viewer         has --view                        none           no                   no            limited
+//	limited        has another limit                 within limits  no                   no            limited
+//	member         has no limit                      all            yes                  no            operator
+//	administrator  no limit, listed with --admin     all            yes                  yes           owner
 //
-// A key that an administrator has added with fleet team add-key has the role member. The plane has one role for each
-// person, so a limited key does not log in if its owner also has a full key.
+// If an administrator adds another key of their own with fleet team add-key, that key is only a member. The plane assigns
+// roles to users, not keys, so a limited key gets no login if its owner also has a full key.
 //
 // # When a change widens rights
 //
@@ -34,16 +34,16 @@
 //
 // # The other decisions
 //
-// These files decide, and have table tests. The other files read, sign and send.
+// These files contain the decisions, and have table tests. The other files read, sign and send.
 //
-//	add.go, remove.go   the next list
-//	scope.go            the machines of --on
-//	access.go           who has access, including access that the list does not explain
-//	people.go           a member's account and role at the plane
-//	leaver.go           which accounts and keys at the plane end with a removal
+//	add.go, remove.go   the next member list
+//	scope.go            which machines --on selects
+//	access.go           who has access, including access from outside the member list
+//	people.go           a member's user and role at the plane
+//	leaver.go           which users and keys the plane must revoke when a member is removed
 //	confirmed.go        whether a machine has confirmed a removal
-//	distrustdepot.go    the team's depot after a removal with --distrust
-//	keybackupplan.go    whether the depot keeps the team's key for a sole administrator
-//	names.go            a machine's name, and whether a person has confirmed it
-//	restoredplan.go     what a restored plane must repeat
+//	distrustdepot.go    which depot the team uses after a removal with --distrust
+//	keybackupplan.go    whether the depot should keep a key backup for a sole administrator
+//	names.go            a machine's name, and whether a user has confirmed it
+//	restoredplan.go     which changes to repeat on a plane that was restored from a backup
 package team

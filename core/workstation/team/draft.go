@@ -21,8 +21,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// draft is a team's entries with this computer's changes. A change replaces only the part of an entry that it
-// concerns, so a rename does not publish a personal link.
+// draft is a working copy of the team's entries, to which Save applies this workstation's pending changes. Each change
+// touches only its own part of an entry. For example, renaming a machine does not also publish the user's personal link
+// to it.
 type draft struct {
 	session  Session
 	pins     *hostkey.Store
@@ -30,9 +31,10 @@ type draft struct {
 	links    map[string]localstate.Link
 	settings teamdir.Settings
 	machines map[string]*teamdir.Machine
-	// The new names, by ID. A person has chosen those in "given", and a machine or the plane those in "claimed".
+	// New names by machine ID. A user chose those in "given". Those in "claimed" came from the machine or the plane, so
+	// they are marked as unconfirmed.
 	given, claimed map[string]string
-	confirmed      map[string]bool // the person has just typed the name
+	confirmed      map[string]bool // the user has just typed the name
 }
 
 func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
@@ -73,7 +75,7 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 		d.machines[id] = &teamdir.Machine{ID: id}
 	}
 	m := d.machines[id]
-	if change.Kind == localstate.ChangeDeleted || m.Deleted { // a plane never uses an ID again
+	if change.Kind == localstate.ChangeDeleted || m.Deleted { // a deletion is final, because the plane never reuses an ID
 		*m = teamdir.Machine{Header: m.Header, ID: id, Name: m.Name, Deleted: true}
 		return nil
 	}
@@ -115,7 +117,7 @@ func setLabel(m *teamdir.Machine, change localstate.TeamChange) {
 		delete(m.Labels, change.Name)
 	}
 	if len(m.Labels) == 0 {
-		m.Labels = nil // as in an entry that was read
+		m.Labels = nil // compare equal to a parsed entry without labels
 	}
 }
 
@@ -132,8 +134,8 @@ func (d *draft) setDepot() error {
 	return err
 }
 
-// setPin copies the person's pin of a host into every entry whose route includes that host. If the person has no pin, it
-// clears the entries' pin.
+// setPin copies the user's host key pin for a host into every entry that connects to or through that host. If the user
+// has removed the pin, it clears the pin in those entries.
 func (d *draft) setPin(host string) error {
 	name, chain, _ := strings.Cut(host, hostkey.Via)
 	own, err := d.pins.OwnPins(hostkey.Server{Name: name, Chain: chain})
@@ -157,7 +159,8 @@ func keyLine(pins []hostkey.Pin) string {
 	return pins[0].Type + " " + pins[0].Key
 }
 
-// setLink puts a link and the pins along its route into an entry. A link that others cannot use stays personal.
+// setLink copies the user's link, and the pins of every host on its route, into a machine's entry. If the link would
+// not work for colleagues, it prints why and leaves the entry unchanged.
 func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Link) error {
 	s := d.session
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
@@ -192,7 +195,8 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 	return nil
 }
 
-// sharedLink returns a link as the person's SSH configuration resolves it, without the person's keys and files.
+// sharedLink converts the user's link into one that colleagues can use. It resolves the user's SSH configuration into
+// explicit values, and leaves out identity files. It fails if the link depends on the user's own files.
 func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
 	target := route.Target
 	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
@@ -229,8 +233,8 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	return link, link.Check()
 }
 
-// jumpOf returns a jump host for ssh -J. It omits the account if that is the person's local user name or "personal",
-// so that each colleague uses their own account.
+// jumpOf formats a jump host for ssh -J. It omits the account name if that is the user's local account or equals
+// "personal", so that each colleague logs in under their own name.
 func jumpOf(hop *sshconfig.Config, personal string) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
 	if me, err := user.Current(); hop.User == personal || (err == nil && me.Username == hop.User) {

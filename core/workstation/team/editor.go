@@ -30,16 +30,18 @@ type Editor struct {
 	teamdir.Writer
 	session Session
 	outbox  teamdir.Outbox
-	// me is the member who has the key, and fingerprint is that key's.
+	// me is the member who owns the signing key, and fingerprint identifies that key.
 	me          teamdir.Person
 	fingerprint string
 	lock        *os.File
 }
 
-// editWithin is how long a command waits for another one that writes the directory, and may be waiting for a touch.
+// editWithin is how long a command waits for another command to finish editing the directory. It is long because the
+// other command may be waiting for the user to touch a security key.
 const editWithin = 2 * time.Minute
 
-// Edit returns an editor for the team of a plane.
+// Edit locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
+// is clear which member list is current.
 func Edit(ctx context.Context, s Session) (*Editor, error) {
 	if s.BeforeEdit != nil {
 		if err := s.BeforeEdit(ctx); err != nil {
@@ -60,7 +62,8 @@ func Edit(ctx context.Context, s Session) (*Editor, error) {
 	return t, nil
 }
 
-// OpenEditor returns an editor that has read the directory, and has not looked for the person's key.
+// OpenEditor locks and reads the team's directory. Unlike Edit, it does not check that the user may sign changes, and
+// so does not need the user's SSH key.
 func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 	state, err := s.Dirs.TeamState(s.Plane.Team().List.Team)
 	if err != nil {
@@ -81,7 +84,8 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 	return t, nil
 }
 
-// checkDecided returns an error if the directory lacks the accepted list, or if a fork leaves the members' rights unclear.
+// checkDecided returns an error if it is unclear which member list is current: the directory is missing the list that
+// this workstation accepted, or a fork leaves access in doubt.
 func (t *Editor) checkDecided() error {
 	v := &t.Accepted.View
 	switch {
@@ -116,7 +120,8 @@ func (t *Editor) findMember() error {
 	return nil
 }
 
-// reread accepts what the editor has written, and applies it to the plane's links.
+// reread reads the directory again, including anything that the editor just wrote, and updates the local links to
+// match.
 func (t *Editor) reread(ctx context.Context) (err error) {
 	dirs := t.session.Dirs
 	if t.Accepted, err = t.session.accept(ctx); err != nil {
@@ -136,7 +141,8 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 	return t.session.Follow(&t.Accepted.View)
 }
 
-// accept is Accept for the session's team. The caller holds the editor's lock.
+// accept calls Accept for the session's team, or reuses s.LastRead if the directory is unchanged. The caller holds the
+// editor's lock.
 func (s Session) accept(ctx context.Context) (*teamdir.Accepted, error) {
 	v := s.Plane.Team()
 	lastRead := cmp.Or(s.LastRead, new(atomic.Pointer[teamdir.Accepted]))
@@ -150,7 +156,7 @@ func (s Session) accept(ctx context.Context) (*teamdir.Accepted, error) {
 	return accepted, err
 }
 
-// RequireAdmin returns an error unless the editor's key may sign the next list.
+// RequireAdmin returns an error unless the editor's key may sign a new member list.
 func (t *Editor) RequireAdmin() error {
 	_, key := t.Accepted.View.Holder(t.fingerprint)
 	switch {
@@ -163,14 +169,14 @@ func (t *Editor) RequireAdmin() error {
 	return nil
 }
 
-// Close can be called more than once.
+// Close releases the directory's lock and the signing key. It is safe to call more than once.
 func (t *Editor) Close() {
 	t.session.Key.Close()
 	t.lock.Close()
 }
 
-// ReplaceList writes the next list. The editor adopts and names the entries of keys that may no longer sign, because
-// these entries would stop counting.
+// ReplaceList writes the next member list. Entries signed by keys that the list removes would become invalid, so it
+// adopts them with the editor's key, and tells the user.
 func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
 	replaced, err := t.Writer.ReplaceList(list.Roster, true)
 	if err != nil {
@@ -193,9 +199,10 @@ func listFault(err error) error {
 	return err
 }
 
-// finishList accepts the list that the editor has written, and says what else it has changed.
+// finishList accepts the member list that the editor just wrote, and tells the user which entries were adopted or lost
+// their links.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
-	if replaced.Settings && !trust { // the plane of this computer's login replaces the distrusted choice
+	if replaced.Settings && !trust { // the stolen key signed the plane's URL, so sign the one that the user is logged in to
 		if err := t.session.Plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
 			return err
 		}
@@ -207,7 +214,7 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 	if err := checkAccepted(&t.Accepted.View, replaced.List); err != nil || t.session.Quiet {
 		return err
 	}
-	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
+	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // with --distrust and a chain, they were already listed for review
 		adopted := machineLabels(replaced.Adopted)
 		if t.session.ToDo != nil {
 			adopted = phrase.Count(len(replaced.Adopted), "machine", "machines")
@@ -227,7 +234,7 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 	return nil
 }
 
-// checkAccepted returns an error unless the list that the editor has written is in force.
+// checkAccepted returns an error unless the member list that the editor just wrote has taken effect.
 func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
 	if !v.Mode().HasChain() || v.Chain.Pin == written {
 		return nil
@@ -246,8 +253,9 @@ func labelsOf(machines []teamdir.Machine) []string {
 	return names
 }
 
-// notePinsToRenew says who must get the new pin after an administrator's key has lost its role. With an earlier pin, a
-// computer that starts empty would follow a fork by that key.
+// notePinsToRenew tells the user who needs the new pin after an administrator's key was removed or demoted. A fresh
+// workstation or job that starts from an older pin still sees that key as an administrator, and would accept a member
+// list forged with it.
 func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 	keys := v.List.Keys()
 	deposed := func(was teamlist.Key) bool {
@@ -271,7 +279,8 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 	}
 }
 
-// AddLists puts lists that a machine or the depot holds into the directory of a team with a chain. It skips invalid ones.
+// AddLists adds member lists that were fetched from a machine or the depot to the directory, skipping invalid ones. The
+// team must have a chain.
 func (t *Editor) AddLists(ctx context.Context, files []teamlist.File) error {
 	added, err := t.Writer.AddLists(files)
 	if added == 0 {
@@ -280,7 +289,8 @@ func (t *Editor) AddLists(ctx context.Context, files []teamlist.File) error {
 	return t.finishWrite(ctx, err)
 }
 
-// finishWrite accepts what the editor has written, also after a write that has failed halfway. It returns the first error.
+// finishWrite rereads the directory after a write. It does so even if the write failed, because some files may have
+// been written. It returns writeErr, or else the error from reading.
 func (t *Editor) finishWrite(ctx context.Context, writeErr error) error {
 	readErr := t.reread(ctx)
 	return cmp.Or(writeErr, readErr)

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// AddOwnKey adds a further key of the member who signs to the directory.
+// AddOwnKey implements fleet team add-key: it adds another SSH key for the member who is signing.
 func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 	editor, err := Edit(ctx, s)
 	if err != nil {
@@ -31,7 +31,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 	case v.List.IsFormer(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", key.Fingerprint).
 			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
-	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
+	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // put it in the member list itself, so that the new key is an administrator too
 		list := v.List.Clone()
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
 		return editor.ReplaceList(ctx, list)
@@ -40,8 +40,8 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 	return editor.finishWrite(ctx, err)
 }
 
-// RemoveFromList does nothing if an earlier run has removed the member or the key. With Distrust, it goes on unless
-// agree() fails.
+// RemoveFromList writes the member list without the member or key. It does nothing if they were already removed. With
+// Distrust, in a team with a chain, it first shows what will be discarded, and stops if "agree" returns an error.
 func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() error) error {
 	if !r.Since.IsZero() && !s.Plane.Team().Mode().HasChain() {
 		return errSinceWithoutChain()
@@ -70,7 +70,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	if err != nil || len(keys) == 0 {
 		return err
 	}
-	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // the review has named the keys
+	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // if so, r.distrust already printed the keys
 	switch {
 	case s.Quiet:
 	case s.ToDo != nil && isReviewed:
@@ -81,11 +81,12 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	return nil
 }
 
-// Keep writes a list that leaves these keys where they are. That gives them no right.
+// Keep implements fleet team sync --keep. It records in the member list that these keys, which are not in the team, may
+// stay wherever they already have access, so that fleet stops reporting them. It grants them nothing new.
 func Keep(ctx context.Context, s Session, fingerprints []string) error {
 	if err := s.Plane.Team().Mode().RequireChain("--keep"); err != nil {
 		refusal := fault.Of(err)
-		refusal.Code = wire.CodeConflict // scripts know this flag by that code
+		refusal.Code = wire.CodeConflict // scripts expect this code from --keep
 		return refusal
 	}
 	editor, err := Edit(ctx, s)

@@ -27,7 +27,8 @@ type mirror struct {
 	depot.BuiltIn
 }
 
-// openMirror does not connect yet. The mirror has the keys of the session's team, if it has a plane.
+// openMirror prepares to sync a team's directory with the depot, but does not connect yet. If the session has no plane,
+// as during a first login, the mirror starts without the team's private keys.
 func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error) {
 	state, err := s.Dirs.TeamState(team)
 	if err != nil {
@@ -64,33 +65,33 @@ func outboxIn(state string) teamdir.Outbox {
 	return teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 }
 
-// Unstored returns the number of files that this computer has written, and the depot does not have yet.
+// Unstored returns the number of files that this workstation has written but not yet uploaded to the depot.
 func Unstored(dirs localstate.Dirs, v *teamdir.View) int {
 	if !v.Mode().InDepot() {
 		return 0
 	}
 	state, err := dirs.TeamState(v.List.Team)
 	if err != nil {
-		return 0 // the computer cannot have written any
+		return 0 // the workstation cannot have written any
 	}
 	return outboxIn(state).Len()
 }
 
-// IsUnstoredList reports whether this computer has written a list, which waits for the depot.
+// IsUnstoredList reports whether this workstation wrote a member list and has not uploaded it to the depot yet.
 func IsUnstoredList(dirs localstate.Dirs, list *teamlist.Signed) bool {
 	state, err := dirs.TeamState(list.Team)
 	return err == nil && outboxIn(state).HasList(list)
 }
 
-// Exchange fetches what the directory lacks from the depot, and stores what the depot lacks. It does nothing unless the
-// depot is the team's carrier. No Editor may be open.
+// Exchange syncs the team's directory with the depot in both directions. It does nothing for a team that uses git. It
+// takes the editor's lock, so the caller must not have an Editor open.
 func Exchange(ctx context.Context, s Session) error {
 	v := s.Plane.Team()
 	if !v.Mode().InDepot() {
 		return nil
 	}
 	at := v.Settings.Depot.Place()
-	// A pending fleet depot use comes first, because the team's former depot may be gone.
+	// If the user just ran fleet depot use, sync with the new depot, because the old one may no longer exist.
 	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(localstate.DepotChange) {
 		at = *chosen
 	}
@@ -101,7 +102,8 @@ func Exchange(ctx context.Context, s Session) error {
 	return err
 }
 
-// ExchangeAll is like Exchange, but compares every file.
+// ExchangeAll is like Exchange, but compares every file instead of only the new ones. It repairs a depot that has lost
+// files.
 func ExchangeAll(ctx context.Context, s Session) error {
 	if !s.Plane.Membership().FollowsDepot() {
 		return nil
@@ -121,7 +123,8 @@ func ExchangeAll(ctx context.Context, s Session) error {
 	return Exchange(ctx, s)
 }
 
-// exchangeRounds is enough to initialise a new depot, lose two races against colleagues, and read the result back.
+// exchangeRounds limits the rounds of one exchange. It is enough to initialize a new depot, retry twice after
+// colleagues' concurrent uploads, and read back the result.
 const exchangeRounds = 6
 
 // ExchangeAt is Exchange with a given depot.
@@ -134,7 +137,8 @@ func ExchangeAt(ctx context.Context, s Session, at depot.Location) error {
 	return fault.New(fault.Refused, "depot_refused", "the depot is not retaining the files that this workstation uploads").WithSteps(remedy.Fix("to try again, run", "team", "status"))
 }
 
-// exchangeOnce reports whether the depot has changed, so that another round must follow.
+// exchangeOnce fetches and uploads once. It reports whether another round is needed, usually because the depot's
+// content changed.
 func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool, err error) {
 	v := s.Plane.Team()
 	m, err := openMirror(s, v.List.Team, v.Dir, at)
@@ -172,7 +176,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	cannotStore := !m.MayStore() && m.Outbox.Len() > 0
 	usesStoredPass := m.Pass.Token.Digest() == earlierPass
 	if cannotStore && usesStoredPass && !s.Plane.Login().HasLimitedKey() {
-		return true, m.Pass.Keep(secret.Text{}) // a limited key has left its pass on this computer
+		return true, m.Pass.Keep(secret.Text{}) // the stored pass may be a limited key's, so discard it and retry
 	}
 	again, storeErr := m.store(ctx, editor)
 	if err = cmp.Or(err, storeErr); again || err != nil {
@@ -185,8 +189,8 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	return false, m.Settle(ctx, &editor.Accepted.View)
 }
 
-// hasOnlyCheckout reports whether this computer cannot decrypt the depot's copy and must use its checkout, like a job
-// without an invitation.
+// hasOnlyCheckout reports whether this workstation has no key that could decrypt the depot's copy, and so must rely on
+// its local files. A CI job with a git checkout and no invitation is an example.
 func (m *mirror) hasOnlyCheckout(s Session) bool {
 	if m.Invitation != nil || localstate.Exists(m.Ledger) || m.Outbox.Len() > 0 {
 		return false
@@ -217,7 +221,7 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 	switch {
 	case errors.Is(err, teamdir.ErrFarBehind):
 		return true, m.sendLists(ctx, editor)
-	case depot.HasStatus(err, http.StatusConflict): // a colleague was quicker
+	case depot.HasStatus(err, http.StatusConflict): // a colleague uploaded first, so fetch and retry
 		return true, nil
 	}
 	return changed, err
@@ -232,7 +236,8 @@ func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
 	return editor.finishWrite(ctx, err)
 }
 
-// queueOwnStrays puts the files into the outbox that the person has signed while git was the carrier.
+// queueOwnStrays queues for upload the files that the user signed but that never reached the depot, for example because
+// the team still used git at the time.
 func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
 	editor, err := Edit(ctx, s)
 	if err != nil {
@@ -250,7 +255,8 @@ func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
 	return nil
 }
 
-// sendLists gives the lists to a depot that is new or far behind. The depot must know the person's key.
+// sendLists sends the member lists to a depot that is new or many lists behind. The depot must already accept the
+// user's key.
 func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	own, err := m.OwnLists(editor.Accepted)
 	if err != nil {
@@ -274,7 +280,8 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	return nil
 }
 
-// shareKeys seals the team's private keys, including those in "further", for the members' computers that lack them.
+// shareKeys encrypts the team's private keys for the member workstations that do not have them yet. "further" holds
+// keys that this workstation just obtained from an invitation or a key backup.
 func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 	for _, private := range further {
 		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.Key) bool { return known.Reader() == private.Reader() }) {
@@ -288,7 +295,8 @@ func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 	return t.finishWrite(ctx, err)
 }
 
-// repeatOnTop joins this computer's list and the depot's. Machines may hold either, so the result follows both.
+// repeatOnTop merges this workstation's new member list with one that a colleague uploaded first. Machines may already
+// have either list, and accept only its descendants, so the merged list names both as parents.
 func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
 	if len(race.Contested) > 0 {
@@ -306,7 +314,7 @@ func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	return t.finishList(ctx, replaced, true)
 }
 
-// CodeForked means that a person must join two lists.
+// CodeForked means that the member list has forked, and a user must merge the branches.
 const CodeForked = "team_forked"
 
 func exchangeFault(err error) error {
@@ -327,8 +335,9 @@ func exchangeFault(err error) error {
 	return localstate.DepotFault(err)
 }
 
-// carrierFor returns the carrier for a team with this depot, which can be nil. An unreachable built-in depot still becomes
-// the carrier, and gets the directory later.
+// carrierFor decides whether git or the depot will distribute a team's directory. It picks git if the user asked for
+// it, or if "at" is nil, a bucket or too old. A built-in depot that is merely unreachable is still chosen, and gets the
+// files later.
 func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Carrier {
 	if s.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit

@@ -23,51 +23,58 @@ type FormerKey struct {
 	Person      string   `json:"person"`
 	Fingerprint string   `json:"fingerprint"`
 	Still       []string `json:"still"` // the machines whose last report has the key
-	// Maybe has the machines that have not confirmed the removal with all of their signers.
+	// Maybe names the machines that have not proved, with a complete report of their signers, that they dropped the
+	// key.
 	Maybe []string `json:"maybe"`
-	// Plane is the person at the plane who can still log in with the key, or with one that it has added.
+	// Plane names the user who can still log in to the plane with this key, or with a key that it added.
 	Plane string `json:"plane,omitempty"`
-	// OnlyOwner is true if that person is the only owner who is not locked, so that nobody can lock them.
+	// OnlyOwner is true if the user in Plane is the plane's only unlocked owner, so that nobody can lock that user.
 	OnlyOwner bool `json:"only_owner,omitempty"`
-	// IsMember is true if the key's owner is still in the team, and must not be locked out.
+	// IsMember is true if the key's owner is still in the team with other keys, and so must not be locked out.
 	IsMember bool `json:"-"`
-	// Token is true if a token with the name of the removed member still works.
+	// Token is true if a token named after the removed member still works.
 	Token bool `json:"token,omitempty"`
-	// Depot is true if the built-in depot does not confirm the removal. ReportedRemains does not ask it.
+	// Depot is true if the built-in depot has not confirmed the removal. WithDepot sets it; ReportedRemains does not.
 	Depot bool `json:"depot,omitempty"`
-	// Logins has the machines whose authorized_keys has the key.
+	// Logins names the machines whose authorized_keys file still contains the key.
 	Logins []string `json:"logins,omitempty"`
-	// DepotSigners is true if the built-in depot's file of signers has the key.
+	// DepotSigners is true if the built-in depot's signers file still contains the key.
 	DepotSigners bool `json:"depot_signers,omitempty"`
 }
 
-// Remains lists what is left to do before a team's removals are complete (R49).
+// Remains lists where removed keys may still work, and other differences between the team and the plane (R49).
 type Remains struct {
 	FormerKeys []FormerKey `json:"former_keys,omitempty"`
-	// Unexplained has the signers that the list does not explain. A former member may have added them.
+	// Unexplained holds machines' signers that the member list does not account for. A removed member may have added
+	// them.
 	Unexplained []UnexplainedKey `json:"unexplained,omitempty"`
-	// OtherSide has the machines whose list this computer does not have: a later one, another side's or another team's.
+	// OtherSide names the machines whose member list this workstation does not know. That list may be newer, on another
+	// branch of a fork, or from another team.
 	OtherSide []string `json:"other_side,omitempty"`
-	// OlderAgents has the machines whose agents know no chain of lists.
+	// OlderAgents names the machines whose agents are too old to verify a chain of member lists.
 	OlderAgents []string `json:"older_agents,omitempty"`
 
-	// LabelDisputes and NotAtPlane say where the plane and the entries disagree. They do not delay a removal.
+	// LabelDisputes holds the machines whose labels differ between the plane and the team. NotAtPlane holds the team's
+	// machines that the plane does not list. Open ignores both fields.
 	LabelDisputes []LabelDispute `json:"label_disputes,omitempty"`
 	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
-	// Names has the names by which FormerKeys calls the machines, by ID.
+	// Names maps machine IDs to the names that appear in FormerKeys.
 	Names map[string]string `json:"-"`
-	// NotInTeam has the machines of members that only the plane has, as after an admission that was cut off.
+	// NotInTeam holds the machines that a member owns at the plane but that have no entry in the team, for example
+	// after an interrupted admission.
 	NotInTeam []wire.MachinePlace `json:"-"`
-	// Revived has the IDs of the machines that the team has deleted, and that a restore has brought back at the plane.
+	// Revived holds the IDs of deleted machines that reappeared when the plane was restored from a backup.
 	Revived []string `json:"revived,omitempty"`
 }
 
-// Open reports whether a removed person may still have access. A machine in OtherSide or OlderAgents confirms no removal,
-// so FormerKeys has it too.
+// Open reports whether a removed member may still have access. It need not check OtherSide or OlderAgents: those
+// machines cannot confirm a removal, so they also appear in FormerKeys.
 func (r Remains) Open() bool { return len(r.FormerKeys)+len(r.Unexplained) > 0 }
 
-// ReportedRemains compares the machines' reports with the list of the plane's team. It does not look at orders, so an order
-// that has expired changes nothing. A machine of the team that the plane does not list may accept every key.
+// ReportedRemains finds where removed keys may still work, at the plane and on machines.
+//
+// It relies on what each machine reports about its signers, not on whether the order that removed the key succeeded or
+// expired. If the plane omits one of the team's machines, that machine is assumed to accept every removed key.
 func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client) (r Remains, err error) {
 	v := s.Plane.Team()
 	if !CanRemain(v) {
@@ -90,7 +97,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 			report.Team = s.Plane.Lists().Confirmed(id, report)
 			reports[id] = report
 			if inForce != nil && report.Team != nil && report.Team.List != string(inForce.Head.Digest) {
-				address, _ := s.Plane.Machines().Address(id) // without it, every key may count there
+				address, _ := s.Plane.Machines().Address(id) // on an error, assume that every key applies to the machine
 				confirmed.addresses[id] = address.Value
 			}
 		}
@@ -105,7 +112,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	var persons wire.Persons
 	var tokens wire.Tokens
 	if len(v.List.Former) > 0 {
-		persons, _ = client.Persons(ctx) // a token may not list people
+		persons, _ = client.Persons(ctx) // ignore errors, because a token may not be allowed to list users
 	}
 	if slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return len(p.Tokens) > 0 }) {
 		if tokens, err = client.Tokens(ctx); err != nil {
@@ -130,7 +137,8 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	return r, nil
 }
 
-// keepsToken reports whether a token that is named after a removed member dates from before the removal, and still works.
+// keepsToken reports whether a removed member still has a working token: one that has the member's name and was created
+// before the removal.
 func keepsToken(v *teamdir.View, former teamlist.Former, tokens []wire.Token, now time.Time) bool {
 	if slices.Contains(v.List.Kept, former.Fingerprint) {
 		return false
@@ -140,15 +148,15 @@ func keepsToken(v *teamdir.View, former teamlist.Former, tokens []wire.Token, no
 	})
 }
 
-// CanRemain reports whether a team can have a removal that is not done. v can be nil.
+// CanRemain reports whether ReportedRemains could find anything for this team. v can be nil.
 func CanRemain(v *teamdir.View) bool {
 	return v != nil && (v.Mode().HasChain() || len(v.List.Former) > 0)
 }
 
-// census compares the plane's machines with the team's.
+// census is the result of comparing the plane's machines with the team's entries.
 type census struct {
-	names    map[string]string // of both, by ID
-	older    []string          // the names of those whose agents know no chain
+	names    map[string]string // every machine at the plane or in the team, by ID
+	older    []string          // the machines whose agents cannot verify a chain of member lists
 	disputes []LabelDispute
 	unshared []wire.MachinePlace
 	missing  []string // the IDs that only the team has
@@ -193,7 +201,7 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 	return found, err
 }
 
-// WithDepot adds the former keys that the team's built-in depot may accept.
+// WithDepot adds to "keys" the removed keys that the team's built-in depot may still accept.
 func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 	v := s.Plane.Team()
 	client := BuiltInDepot(s.DepotClient, v)
@@ -201,7 +209,7 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 		return keys
 	}
 	defer client.Close()
-	refused, _ := client.FormerKeys(ctx, v.List.Team) // a depot that does not answer confirms nothing
+	refused, _ := client.FormerKeys(ctx, v.List.Team) // on an error, all removals stay unconfirmed
 	var state depot.TeamState
 	if v.Mode().HasChain() {
 		state, _ = client.TeamState(ctx, v.List.Team)

@@ -21,7 +21,8 @@ import (
 // Image is a disk image of the team.
 type Image struct {
 	teamdir.Image
-	// Opener is nil if this computer lacks the team's key for the image.
+	// Opener decrypts the join requests of machines that boot from the image. It is nil if this workstation does not
+	// have the team key that protects the image's secret.
 	Opener *join.Image
 }
 
@@ -55,7 +56,8 @@ func (t *Editor) images() []teamdir.Image {
 	})
 }
 
-// OpenRequest opens the request of a copy, and returns it with its image. It returns false if none of the images opens it.
+// OpenRequest decrypts the join request of a machine that booted from one of the images, and returns it with that
+// image. It returns false if no image's secret decrypts it.
 func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
 	for _, image := range slices.Backward(images) {
 		if image.Opener == nil {
@@ -77,8 +79,8 @@ func HasImages(p *localstate.Plane) bool {
 	return err == nil
 }
 
-// CountWaiting returns how many copies of the team's images wait for approval. It leaves out those of retired images, and
-// returns 0 if this computer cannot tell.
+// CountWaiting returns how many machines that booted from the team's images are waiting for approval. It ignores
+// retired images, and returns 0 on any error.
 func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) int {
 	if !HasImages(s.Plane) {
 		return 0
@@ -91,7 +93,7 @@ func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) in
 	if err != nil {
 		return 0
 	}
-	waiting := map[join.Request]bool{} // anybody can send a request again that they have seen
+	waiting := map[join.Request]bool{} // count each request once, because anyone can replay one
 	for _, sealed := range requests.Sealed {
 		if request, image, opened := OpenRequest(images, sealed); opened && !image.Retired {
 			waiting[request] = true
@@ -100,7 +102,7 @@ func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) in
 	return len(waiting)
 }
 
-// AddImage records a new image in a team that RequireImages accepts.
+// AddImage records a new image in the team's directory. The caller must have checked RequireImages.
 func AddImage(ctx context.Context, s Session, name string, key join.ImageKey) error {
 	public, err := key.Public()
 	if err != nil {
@@ -117,7 +119,7 @@ func AddImage(ctx context.Context, s Session, name string, key join.ImageKey) er
 	return editor.reread(ctx)
 }
 
-// RetireImages retires all images with a name, and returns how many of them were in use.
+// RetireImages retires every image with this name, and returns how many were not already retired.
 func RetireImages(ctx context.Context, s Session, name string) (int, error) {
 	if err := RequireImages(s.Plane); err != nil {
 		return 0, err

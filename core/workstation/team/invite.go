@@ -18,8 +18,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Invite returns an invitation for keys of a member, or for all of them if "fingerprints" is empty. The caller stores the
-// directory, and then adds the team's pin and the plane's secret.
+// Invite creates an invitation for the member's keys with these fingerprints, or for all of the member's keys if none
+// is given. The result is incomplete: the caller must upload the directory, and then add the team's pin and the plane's
+// secret.
 func Invite(ctx context.Context, s Session, name string, fingerprints []string) (invited invitation.Invitation, err error) {
 	v := s.Plane.Team()
 	var keys []teamdir.Key
@@ -52,7 +53,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 			return invited, err
 		}
 		invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
-	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, only PatchReaders needs the record
+	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, record the invitation only if PatchReaders will need its key
 		return invited, nil
 	}
 	editor, err := Edit(ctx, s)
@@ -63,7 +64,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.Reader(), time.Now()))
 }
 
-// NewInviteFile returns a name for a member's invitation that no file in the working directory has.
+// NewInviteFile returns a file name for a member's invitation that is not yet taken in the working directory.
 func NewInviteFile(member string) string {
 	file := member + ".invite"
 	for n := 2; ; n++ {
@@ -83,8 +84,8 @@ func placeOf(d *invitation.Directory) depot.Location {
 	return depot.Location{URL: d.Depot, Pin: d.DepotPin}
 }
 
-// FetchInvited gets the directory of an invitation into "dir". The caller confirms it with the invitation's pin. The session
-// needs no plane.
+// FetchInvited downloads the directory of the team that an invitation names into "dir". The caller must then verify it
+// against the invitation's pin. s.Plane may be nil.
 func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation, dir string) error {
 	if err := CheckOneTeam(s.Dirs, nil, dir, invited.Directory.Team); err != nil {
 		return err
@@ -97,8 +98,8 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 	if m.Invitation, err = localstate.KeyOfInvitation(invited); err != nil {
 		return err
 	}
-	m.Pass.Token = secret.Text{}         // an earlier pass can be that of another key
-	m.Pass.RenewsFirst = invited.Lasting // a person must not be asked for a touch while the depot is down
+	m.Pass.Token = secret.Text{}         // a stored pass may belong to a different SSH key
+	m.Pass.RenewsFirst = invited.Lasting // only jobs sign up front; a user should not have to touch a security key if the depot is down
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return fault.New(fault.Refused, "invitation_ended", "the invitation is already used, replaced, expired or for another SSH key").
 			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
@@ -106,9 +107,11 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 	return exchangeFault(err)
 }
 
-// Redeem completes a login with an invitation. A limited member's computer stores the invitation's age key. A full
-// member's computer first gets the team's private keys, and then invalidates the invitation, so an interrupted login can
-// be repeated.
+// Redeem completes a login that used an invitation.
+//
+// A limited key's invitation is reusable, so Redeem just stores its age key. A full member's invitation works only
+// once. Redeem fetches the team's private keys before it marks the invitation as used at the depot, so that an
+// interrupted login can be repeated.
 func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error {
 	v := s.Plane.Team()
 	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Lasting || invited.Directory == nil {
@@ -131,7 +134,7 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 	return s.Dirs.KeepInvitationKey(v.List.Team, secret.Text{})
 }
 
-// replaceInvitation adds this computer to the directory, and marks the invitation as used.
+// replaceInvitation adds this workstation to the directory, and marks the invitation as used.
 func replaceInvitation(ctx context.Context, s Session, invited invitation.Invitation) error {
 	key, err := localstate.KeyOfInvitation(invited)
 	if err != nil {

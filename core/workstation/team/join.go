@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// CheckOneTeam refuses a directory or a plane that this computer knows with a team other than "id". p can be nil.
+// CheckOneTeam returns an error if this workstation already uses the directory or the plane for a team other than "id".
+// p can be nil.
 func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string) error {
 	dirs := []string{dir}
 	if p != nil {
@@ -35,9 +36,10 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 	return nil
 }
 
-// EarlierChoice returns what the person decided about a team at any URL of its plane.
+// EarlierChoice returns the SSH flags and link approvals that the user already set for this team, possibly under a
+// different URL of its plane.
 func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamChoice) {
-	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // the person can decide again
+	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // the user can decide again
 	for _, p := range planes {
 		if other, err := p.Membership().Choice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
 			choice = other
@@ -46,7 +48,8 @@ func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.Tea
 	return choice
 }
 
-// AddComputer lets this computer read the output of the team's orders.
+// AddComputer adds this workstation's public age key to the team's directory, so that it can decrypt the output of
+// colleagues' orders.
 func AddComputer(ctx context.Context, s Session) error {
 	key, err := s.Dirs.DepotKey()
 	if err != nil {

@@ -17,16 +17,20 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// While a team has one administrator, the depot keeps a teamdir.KeyBackup for her login key (R46). Each answer of the
-// depot includes it, and each exchange ends by comparing it with the team. The next command therefore repairs an
-// interruption, a restored depot or a new depot.
+// A sole administrator who loses her workstation has nobody to invite her back. So the depot keeps a teamdir.KeyBackup,
+// encrypted for the SSH key that she logs in with (R46).
+//
+// The depot returns the backup with every directory response, and tendKeyBackup checks it after every sync. If it is
+// missing or outdated, for example after the depot was restored, the next command replaces it.
 
 const (
-	// declinedFile exists in a team's state if the person wants no key backup.
+	// declinedFile exists in the team's state directory if the user turned the key backup off on this workstation.
 	declinedFile = "no-key-backup"
-	// declineSeenFile exists once this computer has said that the depot has the mark of another computer.
+	// declineSeenFile exists once this workstation has told the user that the backup was turned off from another
+	// workstation.
 	declineSeenFile = "key-backup-off"
-	// declinedMark takes the backup's place in the depot, so that her other computers store none either.
+	// declinedMark is stored in the depot in place of a backup that was turned off, so that the user's other
+	// workstations do not upload a new one.
 	declinedMark = "declined"
 )
 
@@ -41,7 +45,8 @@ func keepDeclined(dirs localstate.Dirs, team string, declined bool) error {
 	return durable.Remove(filepath.Join(state, declinedFile))
 }
 
-// tendKeyBackup ends a successful exchange. A failure is only a warning, because the command does not need the backup.
+// tendKeyBackup creates, updates or removes the user's key backup as needed after a successful sync. It only warns on
+// failure, because the running command does not depend on the backup.
 func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 	v := s.Plane.Team()
 	if !m.MayStore() || m.Invitation != nil || m.DepotList() != v.Chain.Pin {
@@ -55,13 +60,14 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 		exists:          backup != nil,
 		isCurrent:       backup != nil && backup.Key == v.Chain.Key,
 	}
-	// Any member can write the mark, so it must not end a backup silently.
+	// Any member can write declinedMark to the depot, so tell the user once if it was not this workstation that turned
+	// the backup off.
 	seen := filepath.Join(filepath.Dir(m.Ledger), declineSeenFile)
 	if facts.exists {
 		os.Remove(seen)
 	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedHere && !localstate.Exists(seen) {
 		s.Notef("fleet: your key backup was turned off from another workstation; to turn it on: fleet team backup")
-		durable.WriteFile(seen, nil, 0o600) // otherwise the next command says it again
+		durable.WriteFile(seen, nil, 0o600) // on an error, the next command just repeats the message
 	}
 	var err error
 	switch facts.action() {
@@ -88,7 +94,7 @@ func explainKeyBackup(s Session) {
 	s.Notef("  %s", printable.Shell("fleet", "team", "recover", at.URL, "--pin", at.Pin))
 }
 
-// storeKeyBackup also removes the backups for the keys that the person has replaced.
+// storeKeyBackup uploads a backup for the user's login key, and deletes the backups for the user's removed keys.
 func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 	v := s.Plane.Team()
 	own := s.Plane.Login().Key()
@@ -114,7 +120,7 @@ func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 	return m.putKeyBackups(ctx, s, contents)
 }
 
-// clearKeyBackups replaces the backups for all of the person's keys with a mark, which can be empty.
+// clearKeyBackups overwrites the backups for all of the user's keys with "mark", which is declinedMark or empty.
 func (m *mirror) clearKeyBackups(ctx context.Context, s Session, mark string) error {
 	me, _ := s.Plane.Team().Holder(s.Plane.Login().Key())
 	if me == nil {
@@ -127,7 +133,8 @@ func (m *mirror) clearKeyBackups(ctx context.Context, s Session, mark string) er
 	return m.putKeyBackups(ctx, s, contents)
 }
 
-// putKeyBackups stores an envelope for each fingerprint, and reads the login key's envelope back.
+// putKeyBackups uploads the content for each key fingerprint. It then reads back the one for the login key, to verify
+// that the depot stored it.
 func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[string][]byte) error {
 	deposit := depot.Deposit{List: string(s.Plane.Team().Chain.Pin)}
 	for fingerprint, content := range contents {
@@ -146,7 +153,7 @@ func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[stri
 	return errors.New("the depot did not return the data that this workstation uploaded")
 }
 
-// BackUpKey stores a key backup now, also if the person has declined it before.
+// BackUpKey uploads a key backup now, even if the user turned backups off earlier.
 func BackUpKey(ctx context.Context, s Session) error {
 	m, err := currentMirror(ctx, s)
 	if err != nil {
@@ -167,7 +174,8 @@ func BackUpKey(ctx context.Context, s Session) error {
 	return nil
 }
 
-// DeclineKeyBackup removes the person's key backups. It records the choice first, so that no exchange stores a new one.
+// DeclineKeyBackup turns off the user's key backup and removes it from the depot. It records the choice locally first,
+// so that a later sync does not upload a new backup.
 func DeclineKeyBackup(ctx context.Context, s Session) error {
 	v := s.Plane.Team()
 	if err := keepDeclined(s.Dirs, v.List.Team, true); err != nil || !v.Mode().InDepot() {
@@ -181,7 +189,8 @@ func DeclineKeyBackup(ctx context.Context, s Session) error {
 	return exchangeFault(m.clearKeyBackups(ctx, s, declinedMark))
 }
 
-// passOnDecline keeps a person's next computer from storing the backup that she has declined on this one.
+// passOnDecline handles a user who turned the key backup off and now invites another workstation of their own. It
+// records the choice in the depot, so that the new workstation does not upload a backup.
 func passOnDecline(ctx context.Context, s Session, invited string) error {
 	v := s.Plane.Team()
 	state, err := s.Dirs.TeamState(v.List.Team)
@@ -191,7 +200,7 @@ func passOnDecline(ctx context.Context, s Session, invited string) error {
 	return DeclineKeyBackup(ctx, s)
 }
 
-// currentMirror returns a mirror after an exchange.
+// currentMirror syncs with the depot, and then returns a mirror that the caller must close.
 func currentMirror(ctx context.Context, s Session) (*mirror, error) {
 	if err := Exchange(ctx, s); err != nil {
 		return nil, err

@@ -9,11 +9,11 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// backupFacts decide about the key backup of the person who is logged in.
+// backupFacts holds what is needed to decide whether to upload or remove the logged-in user's key backup.
 type backupFacts struct {
 	isEligible      bool // see CheckKeyBackup
-	declinedHere    bool // on this computer
-	declinedAtDepot bool // on any of her computers
+	declinedHere    bool // on this workstation
+	declinedAtDepot bool // on any of her workstations
 	exists          bool // the depot has a backup that she has signed
 	isCurrent       bool // that backup has the team's present key
 }
@@ -33,7 +33,7 @@ func (f backupFacts) action() backupAction {
 		return leaveBackup
 	case f.declinedHere: // a restored depot may have lost the mark, and have the backup again
 		return markDeclined
-	case !f.isEligible && f.exists: // another administrator can now invite her new computer
+	case !f.isEligible && f.exists: // another administrator can now invite her new workstation
 		return withdrawBackup
 	case f.isEligible && !f.isCurrent: // each removal gives the team a new key
 		return storeBackup
@@ -41,8 +41,9 @@ func (f backupFacts) action() backupAction {
 	return leaveBackup
 }
 
-// IsSoleAdmin reports whether a key may sign lists, and no other administrator has a computer in the team. An
-// administrator who has only been invited cannot give anybody the team's key.
+// IsSoleAdmin reports whether the key belongs to the team's only active administrator. Another administrator counts
+// only once they have the team's private key on a workstation, because until then they could not help anyone recover
+// it.
 func IsSoleAdmin(v *teamdir.View, fingerprint string) bool {
 	keys := v.List.Keys()
 	own, _ := teamlist.FindKey(keys, fingerprint)
@@ -52,7 +53,7 @@ func IsSoleAdmin(v *teamdir.View, fingerprint string) bool {
 	return own.Admin && !slices.ContainsFunc(keys, isOtherAdmin)
 }
 
-// hasTeamKey reports whether the team's key is sealed for one of a person's computers.
+// hasTeamKey reports whether the team's private key has been encrypted for one of the user's workstations.
 func hasTeamKey(v *teamdir.View, name string) bool {
 	isSealed := func(reader string) bool { return v.Chain == nil || !slices.Contains(v.Chain.Unsealed, reader) }
 	return slices.ContainsFunc(v.People, func(p teamdir.Person) bool { return p.Name == name && slices.ContainsFunc(p.Readers, isSealed) })
@@ -61,7 +62,7 @@ func hasTeamKey(v *teamdir.View, name string) bool {
 // CodeNoKeyBackup means that the depot has no key backup for an SSH key, or cannot have one.
 const CodeNoKeyBackup = "no_key_backup"
 
-// CheckKeyBackup returns an error unless the depot can keep the team's key for an SSH key.
+// CheckKeyBackup returns an error that explains why this SSH key cannot have a key backup, or nil if it can.
 func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
 	_, key := v.Holder(fingerprint)
 	var needs string
@@ -78,7 +79,7 @@ func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
 	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup requires %s", needs).WithSteps(SecondAdmin())
 }
 
-// SecondAdmin returns the step that protects a team without a key backup.
+// SecondAdmin returns the hint to add a second administrator, for teams that cannot have a key backup.
 func SecondAdmin() remedy.Step {
 	return remedy.Fix("to keep access to the team if you lose this workstation, add a second administrator",
 		"team", "add", "NAME", "--key", "FILE", "--admin", "--invite", "NAME.invite").WithPlaceholder()

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// LabelDispute is a machine whose labels at the plane differ from those in its entry.
+// LabelDispute is a machine whose labels at the plane differ from the signed labels in the team's entry.
 type LabelDispute struct {
 	Machine string            `json:"machine"`
 	Name    string            `json:"name"`
@@ -21,25 +21,25 @@ type LabelDispute struct {
 	Entry   map[string]string `json:"entry"`
 }
 
-// NewLabelDispute copies the labels of an entry, and those of the plane that are valid.
+// NewLabelDispute returns a dispute with copies of both sets of labels. It drops malformed labels from the plane's set.
 func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) LabelDispute {
 	d := LabelDispute{Machine: entry.ID, Name: cmp.Or(entry.Name, entry.ID), Plane: map[string]string{}, Entry: map[string]string{}}
 	maps.Copy(d.Entry, entry.GivenLabels())
 	for key, value := range atPlane {
-		if wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil { // the person may sign them
+		if wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil { // the user may be asked to sign these
 			d.Plane[strings.Clone(key)] = strings.Clone(value)
 		}
 	}
 	return d
 }
 
-// LabelDisputes compares all machines.
+// LabelDisputes returns every machine whose labels differ between the plane and the team.
 func LabelDisputes(ctx context.Context, p *localstate.Plane, client *planeclient.Client) ([]LabelDispute, error) {
 	found, err := takeCensus(ctx, p, client)
 	return found.disputes, err
 }
 
-// Unsigned returns the plane's labels whose keys the entry lacks.
+// Unsigned returns the labels that exist at the plane but have no value at all in the team's entry.
 func (d LabelDispute) Unsigned() map[string]string {
 	unsigned := maps.Clone(d.Plane)
 	for key := range d.Entry {
@@ -48,13 +48,13 @@ func (d LabelDispute) Unsigned() map[string]string {
 	return unsigned
 }
 
-// AcceptPlane returns the command that signs the plane's labels.
+// AcceptPlane returns the command that resolves the dispute by signing the plane's labels for the team.
 func (d LabelDispute) AcceptPlane() string { return d.command(d.Entry, d.Plane) }
 
-// AcceptEntry returns the command that gives the plane the entry's labels.
+// AcceptEntry returns the command that resolves the dispute by setting the plane's labels to the team's.
 func (d LabelDispute) AcceptEntry() string { return d.command(d.Plane, d.Entry) }
 
-// ToEntry returns the request that gives the plane the entry's labels.
+// ToEntry returns the request that sets the plane's labels to the team's.
 func (d LabelDispute) ToEntry() wire.LabelRequest { return labelChanges(d.Plane, d.Entry) }
 
 func labelChanges(from, to map[string]string) wire.LabelRequest {
@@ -72,7 +72,8 @@ func labelChanges(from, to map[string]string) wire.LabelRequest {
 	return changes
 }
 
-// command names the machine by its ID, because the plane could give its name to another one.
+// command returns the fleet label command that turns "from" into "to". It uses the machine's ID, because a compromised
+// plane could point the name at a different machine.
 func (d LabelDispute) command(from, to map[string]string) string {
 	var words []string
 	changes := labelChanges(from, to)

@@ -7,16 +7,17 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// leaverFacts compares a person at the plane with a member whom an administrator removes.
+// leaverFacts holds the evidence for whether a user at the plane is the member being removed from the team. The plane's
+// users and the team's members are separate records, and their names need not match.
 type leaverFacts struct {
 	isStillMember bool // the removal has taken only some of the member's keys
 	sameName      bool
 	locked        bool
 	hasNoKey      bool
 	hasOnlyTokens bool
-	hasMemberKey  bool // the person owns a key of a present member
-	hasRemovedKey bool // the person owns a removed key of this member
-	hasKeptKey    bool // an administrator has named one of the person's keys in fleet team sync --keep
+	hasMemberKey  bool // the user owns a key of a present member
+	hasRemovedKey bool // the user owns a removed key of this member
+	hasKeptKey    bool // an administrator has named one of the user's keys in fleet team sync --keep
 	losesAllKeys  bool // each key is a removed key, or was added with a removed key
 }
 
@@ -37,19 +38,20 @@ func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFac
 	}
 }
 
-// IsLeaver reports whether a person at the plane is the member who has left the team, and must be locked.
+// IsLeaver reports whether a user at the plane is the member who left the team, and so must be locked.
 func IsLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	facts := leaverFactsOf(v, member, person)
 	switch {
 	case facts.isStillMember, facts.hasMemberKey: // a lock would shut out a present member
 		return false
-	case facts.hasNoKey: // a person can remove her last key and keep her tokens, so only the name identifies her
+	case facts.hasNoKey: // a user can delete all keys and keep tokens, so only the name is left to compare
 		return facts.sameName
 	}
 	return facts.hasRemovedKey || facts.losesAllKeys
 }
 
-// MayBeLeaver reports whether an administrator must decide about a person for whom IsLeaver is false.
+// MayBeLeaver reports whether a user at the plane might be the member who left, although IsLeaver could not establish
+// it. An administrator must then decide.
 func MayBeLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	facts := leaverFactsOf(v, member, person)
 	switch {
@@ -61,7 +63,8 @@ func MayBeLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	return facts.sameName || facts.hasRemovedKey || facts.hasOnlyTokens
 }
 
-// GoesWith reports whether the plane must remove a key together with the removed keys.
+// GoesWith reports whether a login key at the plane must be revoked when the keys in "removed" leave the team. That is
+// so if it is one of them, or was added with one of them and the team has not approved it separately.
 func GoesWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool {
 	isRemoved := func(fingerprint string) bool { return slices.Contains(removed, fingerprint) }
 	member, _ := v.Holder(key.Fingerprint)

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// UnconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed
-// their ProxyCommand or transport.
+// UnconfirmedLinks returns the team's machines whose links this workstation does not use yet, because the user has not
+// approved what they would run (see teamdir.Link.Choices).
 func UnconfirmedLinks(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Machine, error) {
 	choice, err := p.Membership().Choice()
 	if err != nil {

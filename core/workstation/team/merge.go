@@ -15,8 +15,9 @@ import (
 // MutualRemovalAdvice says what to do before a merge, if two administrators have removed each other.
 const MutualRemovalAdvice = "if this workstation accepted an attacker's member list, first run fleet team rm NAME --distrust --since TIME"
 
-// Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and goes on unless agree() fails.
-// "mutual" means that the result overrules one of two administrators who have removed each other.
+// Merge merges the branches of a forked member list, and reports whether there was a fork. It prints the result first,
+// and stops if "agree" returns an error. "mutual" tells "agree" that two administrators removed each other, and that
+// the merge overrules one of them.
 func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merged bool, err error) {
 	if err := s.Plane.Team().Mode().RequireChain("a merge"); err != nil {
 		return false, err

@@ -15,27 +15,30 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// A name selects releases and secrets, so no two entries get the same one, and a name that no person has chosen is marked (R48).
+// A machine's name can decide which releases and secrets it gets. So names must be unique in a team, and a name that
+// came from the machine or the plane is marked as unconfirmed until a user confirms it (R48).
 
-// offerName proposes a name for an entry that has none. The name of a link comes from the plane.
+// offerName proposes a name for an entry that has none. link.Name came from the plane, so it is normally trusted only
+// if it matches something that the user typed.
 func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, address localstate.Address) {
 	v := d.plane.Team()
 	switch {
 	case m.Name != "": // the entry keeps its name
-	case address.Name != "": // the person has named the machine when admitting it
+	case address.Name != "": // the user has named the machine when admitting it
 		d.given[m.ID] = address.Name
 	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
 		d.given[m.ID] = link.Name
-	case v.Settings == nil: // the founder vouches for the names on her computer
+	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses
 		d.given[m.ID] = link.Name
-	case isNameOfHost(link.Name, link.Host): // the person has typed the name
+	case isNameOfHost(link.Name, link.Host): // the user has typed the name
 		d.given[m.ID] = link.Name
 	default: // the machine may have chosen the name
 		d.claimed[m.ID] = link.Name
 	}
 }
 
-// isNameOfHost reports whether a person has typed a name as the host of an SSH destination, or as its first part.
+// isNameOfHost reports whether "name" is the host in an SSH destination, or the first label of that host. For example,
+// both "web" and "web.example.org" match root@web.example.org.
 func isNameOfHost(name, destination string) bool {
 	host := strings.TrimPrefix(destination, "ssh://")
 	host = host[strings.LastIndex(host, "@")+1:]
@@ -45,7 +48,8 @@ func isNameOfHost(name, destination string) bool {
 	return name == host || (name == first && notAddress != nil)
 }
 
-// settleNames puts the new names into the entries. An entry whose new name is taken gets none.
+// settleNames writes the proposed names into the entries. If another machine already has a name, the entry does not get
+// it.
 func (d *draft) settleNames() {
 	d.dropContestedNames()
 	holders := map[string]string{}
@@ -79,7 +83,8 @@ func (d *draft) settleNames() {
 	}
 }
 
-// dropContestedNames withdraws a name that is offered for several entries, except where the person has just typed it.
+// dropContestedNames discards any name that was proposed for more than one machine. A machine keeps it only if the user
+// just gave it that name explicitly.
 func (d *draft) dropContestedNames() {
 	offers := map[string]int{}
 	for id, name := range d.given {
@@ -96,14 +101,14 @@ func (d *draft) dropContestedNames() {
 	}
 }
 
-// OwnNamesAdvice says how to confirm names that machines have chosen.
+// OwnNamesAdvice tells the user how to confirm names that machines chose for themselves.
 func OwnNamesAdvice(names []string) string {
 	return fmt.Sprintf("until you confirm the name that a machine gave itself, it gets no secrets, and releases ignore the name; to confirm it, run: fleet label %s %s-",
 		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
 }
 
-// takeName gives an entry a name, and reports whether it could. It skips an invalid name, which must not block other
-// changes.
+// takeName sets an entry's name, and reports whether it could. "holders" maps the names in use to machine IDs. An
+// invalid name is skipped rather than an error, so that it cannot block the other pending changes.
 func (d *draft) takeName(m *teamdir.Machine, name string, holders map[string]string) bool {
 	if m.Deleted || wire.CheckName(name) != nil {
 		return false

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// The plane verifies no list, so an administrator's fleet sets the plane's people. This file decides which person at the
-// plane is which member, and which role that person gets. It matches them by key, and never by name alone.
+// The plane does not read the member list. It has its own users and roles, which an administrator's workstation keeps
+// in step with the team. This file decides which plane user corresponds to a member, and which role that user gets.
 
 // SignersOf returns a member's keys with their rights.
 func SignersOf(member teamdir.Person) (keys []wire.Signer) {
@@ -24,8 +24,8 @@ func SignersOf(member teamdir.Person) (keys []wire.Signer) {
 	return keys
 }
 
-// loginOf returns a member's role at the plane, and the keys that log in. A limited key does not log in beside a full one,
-// because it would get that key's role.
+// loginOf returns a member's role at the plane, and the keys that may log in. The plane has one role per user, so if
+// the member has a full key, their limited keys are left out: they would get the full key's role.
 func loginOf(member teamdir.Person) (role string, keys []wire.Signer) {
 	all := SignersOf(member)
 	switch full := signerfile.OfKind(all, wire.SignerFull); {
@@ -38,18 +38,19 @@ func loginOf(member teamdir.Person) (role string, keys []wire.Signer) {
 	}
 }
 
-// ownsKey reports whether a person at the plane is known to own one of a member's keys.
+// ownsKey reports whether a user at the plane has one of the member's keys, and there is evidence that the key is
+// really theirs.
 func ownsKey(person wire.Person, member string, fingerprints []string) bool {
 	return slices.ContainsFunc(person.Keys, func(key wire.PersonKey) bool {
 		switch {
 		case !slices.Contains(fingerprints, key.Fingerprint):
 			return false
-		case key.LastUsed != nil: // a login proves that the person has the private key
+		case key.LastUsed != nil: // a login proves that the user has the private key
 			return true
-		case len(key.AddedWith) == 0: // the key has come from an owner or with an invitation
+		case len(key.AddedWith) == 0: // an owner or an invitation registered the key
 			return true
 		}
-		return person.Name == member // anybody can add a colleague's public key to their own account
+		return person.Name == member // anyone can add a colleague's public key to their own account
 	})
 }
 
@@ -60,7 +61,7 @@ func fingerprintsOf(member teamdir.Person) (all []string) {
 	return all
 }
 
-// membersAt returns the names of the members whose keys a person holds.
+// membersAt returns the names of the team members whose keys a plane user owns.
 func membersAt(v *teamdir.View, person wire.Person) (names []string) {
 	for _, member := range v.People {
 		if ownsKey(person, member.Name, fingerprintsOf(member)) {
@@ -70,7 +71,7 @@ func membersAt(v *teamdir.View, person wire.Person) (names []string) {
 	return names
 }
 
-// personOf returns a member's person at the plane, or nil.
+// personOf returns the plane user who owns one of the member's keys, or nil.
 func personOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 	for i, person := range persons {
 		if ownsKey(person, member.Name, fingerprintsOf(member)) {
@@ -80,8 +81,8 @@ func personOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 	return nil
 }
 
-// unknownKey returns a key of the person that is not in "own" and was not added with a key in "own". It returns "" if
-// there is none.
+// unknownKey returns the fingerprint of one of the plane user's keys that is neither in "own" nor was added with a key
+// in "own". It returns "" if there is none.
 func unknownKey(person wire.Person, own []string) string {
 	isOwn := func(fingerprint string) bool { return slices.Contains(own, fingerprint) }
 	for _, key := range person.Keys {
@@ -92,17 +93,19 @@ func unknownKey(person wire.Person, own []string) string {
 	return ""
 }
 
-// Grant is what the plane must do so that a member has the access that the list gives.
+// Grant is the set of changes that brings a member's login at the plane in line with the member list.
 type Grant struct {
 	Person  string // the name at the plane
 	Request wire.AccessRequest
-	Limits  bool // the person becomes limited, and so loses all tokens
-	// For a member who returns, the plane first drops the keys that the list does not have, and then unlocks the person.
+	Limits  bool // the user becomes limited, and so loses all tokens
+	// Drop lists keys to remove from the plane user before Request is applied. Unlock is true for a member who was
+	// removed and has been added again, and whose user is still locked.
 	Unlock bool
 	Drop   []string
 }
 
-// PlanGrant decides which role and keys a member gets at the plane. See staysOwner for "demote".
+// PlanGrant decides which role and keys a member gets at the plane. An owner normally stays an owner even if the member
+// list gives a lower role; "demote" overrides that.
 func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (Grant, error) {
 	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == name })
 	if i < 0 {
@@ -112,7 +115,7 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 	role, keys := loginOf(member)
 	g := Grant{Person: name, Request: wire.AccessRequest{Role: role}}
 	for _, key := range keys {
-		if _, listed := v.Holder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key has told the plane of the others
+		if _, listed := v.Holder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key already registered the other keys with the plane
 			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key, machines))
 		}
 	}
@@ -124,7 +127,7 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 			return g, nil
 		}
 		person = &persons[i]
-		if unknownKey(*person, own) != "" || hasOnlyTokens(*person) { // this may be somebody else with the same name
+		if unknownKey(*person, own) != "" || hasOnlyTokens(*person) { // this may be someone else with the same name
 			return g, errNamesake(name, role)
 		}
 	}
@@ -140,7 +143,7 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 	return g, err
 }
 
-// staysOwner reports whether a person remains an owner of the plane, although the list gives a lower role.
+// staysOwner reports whether a user remains an owner of the plane, whatever role the member list implies.
 func staysOwner(person wire.Person, listedRole string, demote bool) bool {
 	switch {
 	case demote: // the administrator has asked for the lower role
@@ -153,13 +156,14 @@ func staysOwner(person wire.Person, listedRole string, demote bool) bool {
 	return person.Role == wire.RoleOwner
 }
 
-// hasOnlyTokens reports whether a person still has access, but no key that shows who the person is.
+// hasOnlyTokens reports whether a plane user has tokens but no keys. Such a user still has access, but cannot be
+// matched to a member by key.
 func hasOnlyTokens(person wire.Person) bool { return len(person.Keys) == 0 && len(person.Tokens) > 0 }
 
 func errNamesake(name, role string) error {
 	steps := []remedy.Step{remedy.Remove("before you choose another name", "team", "rm", name).
 		Destroying("that member's access")}
-	if role != wire.RoleLimited { // a limited key would get that person's role
+	if role != wire.RoleLimited { // a limited key would get that user's role
 		steps = append(steps, remedy.Fix("if it is the same user, run this instead", "person", "key", "add", name, "FILE").WithPlaceholder())
 	}
 	return fault.New(fault.Refused, wire.CodeConflict, "the plane already has a user %s with different keys or tokens", name).WithSteps(steps...)
@@ -184,7 +188,8 @@ func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	return access
 }
 
-// checkRole refuses to change the role of an account that somebody else may also use.
+// checkRole returns an error if the plane user may be shared with someone other than this member, whose access the
+// grant would change too.
 func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own []string) error {
 	others := slices.DeleteFunc(membersAt(v, person), func(member string) bool { return member == name })
 	switch unknown := unknownKey(person, own); {
@@ -201,7 +206,8 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 	return nil
 }
 
-// planDrops sets Drop and Unlock. It unlocks a person only if an earlier removal from the team explains the lock.
+// planDrops sets g.Drop and g.Unlock. It unlocks a user only if the lock came from an earlier removal from the team,
+// and not if an owner locked the user for another reason.
 func (g *Grant) planDrops(v *teamdir.View, person wire.Person) error {
 	hasFullRole := g.Request.Role != wire.RoleLimited
 	for _, key := range person.Keys {
@@ -215,7 +221,7 @@ func (g *Grant) planDrops(v *teamdir.View, person wire.Person) error {
 			continue
 		case listed == nil: // unlocking must not revive a key that the team does not have
 			g.Drop = append(g.Drop, key.Fingerprint)
-		case !hasReturned: // the team has never removed this key, so an owner has locked the person on purpose
+		case !hasReturned: // the team has never removed this key, so an owner has locked the user on purpose
 			return errLocked(person.Name)
 		}
 	}

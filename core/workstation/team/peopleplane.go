@@ -41,8 +41,9 @@ func takesAccess(ctx context.Context, client *planeclient.Client) (bool, error) 
 	return slices.Contains(version.Features, wire.FeatureAccess), err
 }
 
-// GiveAccess lets a member's keys log in to the plane. The result is empty, unless an older plane or a team that is not
-// upgraded needs an invitation for that.
+// GiveAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty
+// secret. If the plane is too old for that, or the team is not upgraded, it returns a plane invitation that the member
+// must redeem.
 func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
 	persons, err := client.Persons(ctx)
 	if err != nil {
@@ -67,8 +68,8 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	return secret.Of(invited.Invitation), err
 }
 
-// UpdateAccess makes the plane follow the list for a member who can log in already. It does nothing for others.
-// "demote" means that the command has taken the role of an administrator away, or has limited a full key.
+// UpdateAccess updates a member's role and keys at the plane to match the member list. It does nothing if the member
+// has no login. Set "demote" if the command removed the member's administrator role or limited a full key.
 func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, name string, demote bool) error {
 	persons, err := client.Persons(ctx)
 	logsIn := func(p wire.Person) bool { return !p.Locked && slices.Contains(membersAt(s.Plane.Team(), p), name) }
@@ -76,7 +77,7 @@ func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, na
 		return err
 	}
 	g, err := planGrant(s, name, persons.Persons, demote)
-	if g.Limits && !demote { // somebody may have given this limited key a wider login on purpose
+	if g.Limits && !demote { // someone may have given this limited key a wider login on purpose
 		s.Notef("fleet: warning: %s's key is limited, but its login on the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
 		return nil
 	}

@@ -20,15 +20,16 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Recovery brings a team to a new computer from its key backup. Call FindBackup, Fetch and Join, each of which can be
-// repeated. Only Join needs a session with a plane.
+// Recovery restores access to a team on a new workstation, using the key backup in the depot. Call FindBackup, Fetch
+// and Join in that order; each is safe to repeat. Only Join needs s.Plane.
 type Recovery struct {
 	at       depot.Location
 	backup   *teamdir.KeyBackup
 	teamKeys []*depot.Key
 }
 
-// FindBackup returns the recovery for the session's key. "id" chooses among several teams, and can be empty.
+// FindBackup looks in the depot for a key backup that belongs to the session's SSH key. "id" selects a team if there
+// are several, and can be empty.
 func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*Recovery, error) {
 	public, err := s.Key.PublicKey()
 	if err != nil {
@@ -103,9 +104,10 @@ func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) 
 	return &accepted.View, nil
 }
 
-// Join adds this computer to the directory, and seals the team's keys for it. The caller stores the directory.
+// Join adds this workstation to the team's directory, and encrypts the team's private keys for it. The caller must then
+// upload the directory.
 func (r *Recovery) Join(ctx context.Context, s Session) error {
-	s.BeforeEdit = nil // a list that was lost with the earlier computer must not keep her out
+	s.BeforeEdit = nil // recovery must work even if the newest member list was lost with the old workstation
 	if err := AddComputer(ctx, s); err != nil {
 		return err
 	}
@@ -117,8 +119,8 @@ func (r *Recovery) Join(ctx context.Context, s Session) error {
 	return editor.shareKeys(ctx, r.teamKeys)
 }
 
-// MachinesHaveTeam reports whether one of the plane's first machines follows a team's list. It reads only a sample,
-// because a large fleet without a team would otherwise pay for it in each overview.
+// MachinesHaveTeam reports whether the plane's machines appear to belong to a team. It checks only the first 100,
+// because a large fleet without a team would otherwise be scanned in full for every overview.
 func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 	const sample = 100
 	enough := errors.New("the sample is complete")
@@ -141,7 +143,7 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 	return false
 }
 
-// JoinSteps returns the ways in which a computer gets an existing team.
+// JoinSteps returns hints that list the ways to join an existing team from this workstation.
 func JoinSteps(hasDepot bool) []remedy.Step {
 	const ifAlone = "if you are the team's only administrator"
 	recovery := remedy.Fix(ifAlone, "team", "recover")

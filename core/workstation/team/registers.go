@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// ReadRegisters returns as much as it can read, and the first error.
+// ReadRegisters fetches the plane's users and tokens, and the machines' signers. On an error, it also returns the parts
+// that it could read.
 func ReadRegisters(ctx context.Context, client *planeclient.Client, machines []teamdir.Machine) (r Registers, err error) {
 	if r.Older, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
 		return r, err

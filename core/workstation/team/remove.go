@@ -11,17 +11,18 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Removal takes a member, or one key of a member, out of a team.
+// Removal describes the removal of a member, or of one of a member's keys, from the team.
 type Removal struct {
 	Name        string
 	Fingerprint string // the key, or "" for all keys of the member
-	Distrust    bool   // drop the links and pins that the keys have chosen
-	// With Since, Distrust drops all that has arrived from the keys after this time, and nothing else.
+	Distrust    bool   // the keys may be stolen, so discard the links and pins that they signed
+	// Since is when the keys were stolen, if known. Distrust then discards everything signed by them that arrived after
+	// that time, and keeps everything earlier, including links and pins.
 	Since time.Time
 }
 
-// NextList returns the list after the removal, and the fingerprints that it removes. There are none if an earlier list
-// has removed them.
+// NextList returns the member list after the removal, and the fingerprints of the removed keys. It returns no
+// fingerprints if the keys were already removed.
 func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, keys []string, err error) {
 	keys = r.keysToRemove(v)
 	switch {
@@ -66,7 +67,8 @@ func (r *Removal) keysToRemove(v *teamdir.View) (keys []string) {
 	return keys
 }
 
-// FormerKeys returns the removed keys of the member. With --key, there are none unless that key is among them.
+// FormerKeys returns all of the member's keys that have been removed from the team. If r.Fingerprint is set and that
+// key has not been removed, it returns nil.
 func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 	for _, f := range v.List.Former {
 		if f.Name == r.Name {
@@ -79,8 +81,8 @@ func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 	return keys
 }
 
-// LatestKeys returns only the keys of this removal. Keys that the member has lost earlier may have been stolen, so their
-// work must not be adopted.
+// LatestKeys is like FormerKeys, but returns only the keys that this removal took out. The member's earlier keys may
+// have been removed because they were stolen, so the caller must not adopt their work.
 func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
 	var at time.Time
 	for _, f := range v.List.Former {

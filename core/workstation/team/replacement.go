@@ -13,15 +13,16 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Replacement exchanges a full member's key in the list for a new key. It takes two lists: the first adds the new key, and the
-// second removes the old key. The member has a working key at every moment, so each step can be interrupted and repeated.
+// Replacement replaces one of a full member's keys. It writes two member lists: the first adds the new key, and the
+// second removes the old one. The member always has a working key, so an interrupted replacement is safe to repeat.
 type Replacement struct {
 	Member string
 	Old    string // a fingerprint
 	New    wire.Signer
 }
 
-// PlanReplacement checks what the team's list requires of a replacement. The old key may be removed already.
+// PlanReplacement checks that the member list allows replacing the key "old" with "next". It also succeeds if an
+// interrupted run already removed the old key.
 func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement, error) {
 	r := Replacement{Old: old, New: next}
 	member, key := v.Holder(old)
@@ -91,7 +92,8 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 	return nil
 }
 
-// checkMayChangeKeys returns an error unless the plane accepts the caller's changes with each of these keys (R8).
+// checkMayChangeKeys returns an error unless the plane will let the caller change keys while logged in with any of
+// "signers". The caller must be an owner, and none of those keys may have been added too recently (R8).
 func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 	if caller.Role != wire.RoleOwner {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only an owner of the plane can replace a key").
@@ -106,7 +108,7 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 	return nil
 }
 
-// AddNewKey writes the first list, unless the list has the new key.
+// AddNewKey writes the member list that adds the new key. It does nothing if the key is already there.
 func (r Replacement) AddNewKey(ctx context.Context, s Session) error {
 	editor, err := Edit(ctx, s)
 	if err != nil {

@@ -15,28 +15,32 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Leftovers lists what a person must check after a restore, because the team's directory does not decide it.
+// Leftovers lists what CatchUp could not repair from the team's directory, and the user must review.
 type Leftovers struct {
-	// Forgotten has the machines that have joined, or were admitted, after the backup.
+	// Forgotten holds the machines that were admitted or joined after the backup was made.
 	Forgotten []teamdir.Machine
-	// Images has the names of the images that were built after the backup, so that the plane lacks their join tokens.
+	// Images names the images that were built after the backup, whose join tokens the restored plane does not know.
 	Images []string
-	// Unlisted has the logins and tokens that the list does not explain. Somebody may have ended them after the backup.
+	// Unlisted holds the plane's logins and tokens that are outside the member list. They may have been revoked after
+	// the backup, and the team has no record of that.
 	Unlisted []Access
 	// NoLogin has the members who cannot log in.
 	NoLogin []string
-	// Owners has the owners of the plane who are members, but not administrators. The invitation may have raised them.
+	// Owners names the plane's owners who are not team administrators. They may have become owners only by using the
+	// restored server's invitation.
 	Owners []string
 }
 
 // Restored describes the backup from which a server was restored.
 type Restored struct {
 	BackupAt time.Time
-	// Saved is depot.RestoreState.Saved. Without it, every key of the team counts as newer than the backup.
+	// Saved lists the member list digest and key fingerprints that the backup contained (depot.RestoreState.Saved). If
+	// it is empty, every key in the team is treated as added after the backup.
 	Saved []string
-	// IsOpen means that people can have changed the plane since the restore. CatchUp then only removes access.
+	// IsOpen is true if the restored plane is already back in use. Users may have changed it since, so CatchUp then
+	// revokes access but does not restore any.
 	IsOpen bool
-	Self   string // the name of the member who catches up, and must stay an owner for that
+	Self   string // the member running CatchUp, who is never demoted because CatchUp needs an owner
 }
 
 // catchUp is one run of CatchUp.
@@ -49,8 +53,11 @@ type catchUp struct {
 	left Leftovers
 }
 
-// CatchUp repeats at a restored plane what the team has signed: removals, members, deletions, names, labels and retired images.
-// It signs nothing, and so the plane's old state cannot become the team's. Each step compares first, so it can be repeated.
+// CatchUp updates a plane that was restored from a backup, by replaying what the team has signed: removed and added
+// members, deleted machines, names, labels and retired images.
+//
+// It only changes the plane and signs nothing, so the outdated backup cannot overwrite the team's state. It is safe to
+// run again.
 func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Restored) (Leftovers, error) {
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {
@@ -95,8 +102,8 @@ func (u *catchUp) removals(ctx context.Context) error {
 	return nil
 }
 
-// end locks a person, or removes tokens and keys. The keys go last, because a repeated run ends the tokens only if it
-// finds a removed key.
+// end applies an ending to a plane user. It removes keys last: planEnding revokes a user's tokens when it sees a
+// removed key, so the key must still be there if an interrupted run is repeated.
 func (u *catchUp) end(ctx context.Context, person string, e ending) error {
 	if e.lock {
 		if _, err := u.client.LockPerson(ctx, person); err != nil {
@@ -133,7 +140,7 @@ func (u *catchUp) members(ctx context.Context) error {
 			demoted:  member.Name != u.Self && wasDemoted(member, since),
 			promoted: saved >= 0 && wasPromoted(member, since),
 		})
-		if fault.CodeOf(err) == wire.CodeConflict { // only a person can settle it
+		if fault.CodeOf(err) == wire.CodeConflict { // a user must resolve the conflict, so warn and continue
 			u.Notef("fleet: warning: %s still has the login restored from the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
 		} else if err != nil {
 			return fmt.Errorf("cannot restore the login for %s: %w", member.Name, err)
@@ -181,12 +188,13 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	return u.addedKeys(ctx, member, grant.Person)
 }
 
-// isNewKey reports whether the team has got a key after the backup. The plane lacks any other key on purpose.
+// isNewKey reports whether a key joined the team after the backup, so that CatchUp should add it to the plane. If an
+// older key is missing from the plane, someone removed it deliberately.
 func (u *catchUp) isNewKey(fingerprint string) bool {
 	return !u.IsOpen && !slices.Contains(u.Saved, fingerprint)
 }
 
-// addedKeys repeats fleet team add-key.
+// addedKeys registers at the plane the keys that the member added with fleet team add-key after the backup.
 func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name string) error {
 	person, err := u.client.Person(ctx, name)
 	if err != nil {
@@ -223,7 +231,7 @@ func (u *catchUp) machines(ctx context.Context) error {
 		if !entry.Deleted && (!known || joinedAfterBackup) {
 			u.left.Forgotten = append(u.left.Forgotten, entry)
 		}
-		mayChange := !u.IsOpen || entry.Deleted // at an open plane, only deletions are repeated
+		mayChange := !u.IsOpen || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
 		if !known || !mayChange {
 			continue
 		}

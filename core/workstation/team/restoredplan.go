@@ -12,15 +12,16 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// ending is what a restored plane must take from one person.
+// ending lists the access that a restored plane must revoke from one user.
 type ending struct {
 	lock   bool
 	keys   []string // fingerprints
 	tokens []string
 }
 
-// planEnding repeats the team's removals for a person. A person who loses a key also loses all tokens, because they may have been
-// on the same stolen computer. A job's token has the job's name.
+// planEnding works out what a user at a restored plane must lose because of the team's removals. A user who loses a key
+// also loses all tokens, which may have been on the same stolen workstation. A token that is named after a removed job
+// is revoked too.
 func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e ending) {
 	if person.Locked {
 		return e
@@ -48,11 +49,11 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 	return e
 }
 
-// history is what the lists since the backup have done to a member.
+// history summarizes how a member's entry in the member list has changed since the backup.
 type history struct{ changed, demoted, promoted bool }
 
-// wasPromoted reports whether a member has become an administrator. Only then does the list raise a role at the plane, which an
-// owner can also have lowered on purpose.
+// wasPromoted reports whether a member became an administrator during "lists". CatchUp needs this before it raises the
+// member's role at the plane, because an owner may have lowered that role deliberately.
 func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	return member.Admin && slices.ContainsFunc(lists, func(l *teamlist.Signed) bool {
 		earlier := l.Member(member.Name)
@@ -60,8 +61,8 @@ func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	})
 }
 
-// wasDemoted reports whether an earlier list has given a member a wider role. Only then does the list lower a role at the
-// plane, which an owner can also have raised on purpose.
+// wasDemoted reports whether one of "lists" gave the member a higher role than they have now. CatchUp needs this before
+// it lowers the member's role at the plane, because an owner may have raised that role deliberately.
 func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	role, _ := loginOf(member)
 	for _, list := range lists {
@@ -77,7 +78,8 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	return false
 }
 
-// planLabels returns the change that gives the plane an entry's labels. A label that no member has decided about stays.
+// planLabels returns the request that sets a machine's labels at the plane to those in its entry. It removes a label
+// from the plane only if a member signed its removal.
 func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
 	change := labelChanges(atPlane, localstate.TeamEntry{Labels: entry.Labels}.GivenLabels())
 	change.Remove = slices.DeleteFunc(change.Remove, func(key string) bool { return !isDecided(entry.ID, key) })
@@ -85,7 +87,7 @@ func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func
 	return change
 }
 
-// hasChanged reports whether the lists differ in what they say about a member.
+// hasChanged reports whether a member's keys or role differ between any of the member lists.
 func hasChanged(member string, lists []*teamlist.Signed) bool {
 	return slices.ContainsFunc(lists, func(l *teamlist.Signed) bool { return !reflect.DeepEqual(l.Member(member), lists[0].Member(member)) })
 }
@@ -94,11 +96,12 @@ func hasKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
-// narrowed returns the request without the role and the keys that an owner had taken from the person before the backup.
+// narrowed reduces a request so that it does not undo an owner's decisions from before the backup. It keeps a role that
+// the owner lowered, and leaves out keys that the owner removed.
 func narrowed(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
 	switch {
 	case promoted: // the list has raised the role since the backup
-	case person.Role == wire.RoleLimited: // that role has come from the list, and not from an owner
+	case person.Role == wire.RoleLimited: // the member list set that role, so there is no owner's decision to preserve
 	case wire.Outranks(r.Role, person.Role):
 		r.Role = person.Role
 	}
@@ -117,13 +120,13 @@ type loginFacts struct {
 	isOpen   bool         // see Restored.IsOpen
 }
 
-// loginRepair is what a restored plane does with a member's login.
+// loginRepair says what CatchUp does about a member's login at a restored plane.
 type loginRepair int
 
 const (
 	leaveLogin loginRepair = iota
 	reportNoLogin
-	addOwnKeys // only the keys of fleet team add-key
+	addOwnKeys // add only the keys that came from fleet team add-key
 	followList
 )
 
@@ -133,9 +136,9 @@ func (f loginFacts) repair() loginRepair {
 	}
 	canNarrow := f.demoted || f.person.Role == wire.RoleLimited
 	switch {
-	case f.isOpen && f.person.Locked: // an owner may have locked the person since the restore
+	case f.isOpen && f.person.Locked: // an owner may have locked the user since the restore
 		return leaveLogin
-	case f.isOpen && !canNarrow: // an open plane only loses rights
+	case f.isOpen && !canNarrow: // once the plane is back in use, only reduce rights
 		return leaveLogin
 	case !f.changed: // an owner may have narrowed the login before the backup
 		return addOwnKeys
@@ -153,8 +156,10 @@ func (f loginFacts) repairMissing() loginRepair {
 	return followList
 }
 
-// missingWitnesses returns the machines that have checked in the hour before a backup, and not since its restore. While no machine
-// is back, it returns all. "silent" has the ages of their last checks. All ages are in seconds.
+// missingWitnesses returns the machines to wait for after a restore: those that have not checked in since the restore,
+// but were active in the hour before the backup or later. If no machine has checked in yet, it returns them all.
+//
+// "silent" maps each name to the time since its last check-in. All ages are in seconds.
 func missingWitnesses(silent map[string]float64, restoreAge, backupAge float64) []string {
 	away := slices.DeleteFunc(slices.Sorted(maps.Keys(silent)), func(name string) bool { return silent[name] <= restoreAge })
 	if len(away) == len(silent) {

@@ -14,29 +14,34 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Witnesses is what the machines of a restored plane say about this computer's list.
+// Witnesses summarizes what the machines know about the member list after a server restore. The restored depot may have
+// lost the newest list, which may have removed a key, but machines that received the list still report it.
 type Witnesses struct {
-	// Missing has the names of the machines whose next check could show that this computer has missed a list.
+	// Missing names the machines that have not checked in since the restore, and so could still reveal a newer member
+	// list.
 	Missing []string
-	// Ahead has the names of the machines that have confirmed a list that this computer lacks.
+	// Ahead names the machines that report a member list that this workstation does not have.
 	Ahead []string
-	// Compared has the names of those among them that have reported all their keys, by ID. Any other machine could get a
-	// removed key back with this computer's list.
+	// Compared holds, by ID, the names of the machines in Ahead that reported all their signers. It is unsafe to send
+	// this workstation's member list to any other machine, because that could restore a removed key.
 	Compared map[string]string
-	// Dropped has the fingerprints of the members' keys that the compared machines no longer accept.
+	// Dropped holds the fingerprints of members' keys that the machines in Compared no longer accept. The lost member
+	// list presumably removed them.
 	Dropped []string
-	// Unproven has the fingerprints of the other keys, if they count on none of these machines, or the machines disagree.
+	// Unproven holds the fingerprints of keys for which the reports are inconclusive: the key applies to none of the
+	// machines in Compared, or only a minority of them dropped it.
 	Unproven []string
 }
 
-// witness is the complete report of a machine with a list that this computer lacks.
+// witness is a machine that has a member list unknown to this workstation, and that reported all its signers.
 type witness struct {
 	address   string
 	report    wire.MachineSigners
-	newerKeys []string // the fingerprints that this computer's side of a fork has added
+	newerKeys []string // keys that the machine never saw (see keysAddedFrom)
 }
 
-// AskWitnesses compares this computer's list with the machines' signed reports. It fails if the plane does not answer.
+// AskWitnesses compares this workstation's member list with the machines' signed reports. It fails if the plane does
+// not respond.
 func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, state wire.RestoreState) (w Witnesses, err error) {
 	inForce, err := s.Plane.Lists().InForce()
 	if err != nil {
@@ -86,8 +91,9 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 	return w, nil
 }
 
-// keysAddedFrom returns the keys that a machine cannot know, because they first appear in a list whose number is at least
-// that of the machine's list.
+// keysAddedFrom returns the keys that this workstation's lists added at or after the number of the machine's member
+// list. The machine is on another branch and never saw these keys, so their absence does not mean that they were
+// removed.
 func keysAddedFrom(lists []*teamlist.Signed, onMachine *wire.TeamReport) []string {
 	isOlder := map[string]bool{}
 	for _, list := range lists {
@@ -99,8 +105,11 @@ func keysAddedFrom(lists []*teamlist.Signed, onMachine *wire.TeamReport) []strin
 	return slices.Collect(maps.Keys(isOlder))
 }
 
-// judge notes a key as dropped if at least half of the machines with one list lack it. Machines with another list cannot
-// outvote them, because theirs may be from before the removal.
+// judge adds a key to w.Dropped or w.Unproven, or to neither if the machines all accept it.
+//
+// It groups the machines by their member list, and treats the key as dropped if at least half of any one group does not
+// have it. A single vote over all machines would be wrong, because those with a list from before the removal could
+// outvote the rest.
 func (w *Witnesses) judge(key wire.Signer, compared []witness) {
 	accepting := map[string]int{} // by list
 	lacking := map[string]int{}
@@ -125,7 +134,7 @@ func (w *Witnesses) judge(key wire.Signer, compared []witness) {
 	}
 }
 
-// Doubtful returns the names of the members with an unproven key.
+// Doubtful returns the names of the members who have a key in w.Unproven.
 func (w Witnesses) Doubtful(members []teamdir.Person) (names []string) {
 	isUnproven := func(key teamdir.Key) bool { return slices.Contains(w.Unproven, key.Fingerprint) }
 	for _, member := range members {
@@ -136,7 +145,7 @@ func (w Witnesses) Doubtful(members []teamdir.Person) (names []string) {
 	return names
 }
 
-// Removals returns the removals that take the dropped keys out of the list.
+// Removals returns the removals that take the keys in w.Dropped out of the member list.
 func (w Witnesses) Removals(members []teamdir.Person) (removals []Removal) {
 	stays := func(fingerprint string) bool { return !slices.Contains(w.Dropped, fingerprint) }
 	for _, member := range members {
@@ -152,10 +161,13 @@ func (w Witnesses) Removals(members []teamdir.Person) (removals []Removal) {
 	return removals
 }
 
-// ReplaceLostList signs a list without the dropped keys, in place of the list that only machines have. It does so also if no key is
-// dropped, because a machine can be taken over to another side of a fork, but never to an earlier list.
+// ReplaceLostList signs a new member list, without the keys in w.Dropped, to replace the list that was lost in the
+// restore.
+//
+// It signs one even if no key was dropped. Machines never go back to an earlier list, but fleet team sync --take-over
+// can move them to another branch, so this workstation needs a branch of its own.
 func ReplaceLostList(ctx context.Context, s Session, w Witnesses) error {
-	s.BeforeEdit = nil // it would refuse because of the lost list
+	s.BeforeEdit = nil // that check would fail, because machines have a list that we do not
 	removals := w.Removals(s.Plane.Team().People)
 	for _, removal := range removals {
 		if err := removal.RemoveFromList(ctx, s, func() error { return nil }); err != nil {

@@ -35,7 +35,8 @@ func roleOf(member teamdir.Person, key teamdir.Key) string {
 	return RoleMember
 }
 
-// A Gain is one way in which a change of the list widens what a member may do. Its text completes "lets NAME …".
+// A Gain is one way in which a change to the member list gives a member more rights. Its text completes the sentence
+// "This lets NAME …".
 type Gain string
 
 // The gains. The package's documentation has the rule for each.
@@ -51,7 +52,8 @@ const (
 	GainTime        Gain = "keep access longer"
 )
 
-// DropsLimit reports whether a forgotten flag can be the cause of the gain.
+// DropsLimit reports whether the gain removes a limit altogether. This can happen by accident, when an administrator
+// re-adds a key and forgets a flag such as --until.
 func (g Gain) DropsLimit() bool {
 	return slices.Contains([]Gain{GainMember, GainAnything, GainAllMachines, GainNoEnd}, g)
 }
@@ -85,8 +87,9 @@ func (c RightsChange) Gains() (gains []Gain) {
 	return gains
 }
 
-// gainsOf compares a listed key with its own earlier rights, because it may be on a less trusted computer than the
-// member's other keys. It compares a new key with the most similar of the earlier keys.
+// gainsOf returns what one key gains. An existing key is compared only with its own earlier rights, because it may be
+// stored somewhere less safe than the member's other keys. A new key is compared with the member's most similar
+// existing key.
 func (c RightsChange) gainsOf(key teamlist.Key) []Gain {
 	if earlier, listed := teamlist.FindKey(c.Before, key.Fingerprint); listed {
 		return gainsOver(earlier, key)
@@ -98,7 +101,7 @@ func (c RightsChange) gainsOf(key teamlist.Key) []Gain {
 	return slices.MinFunc(comparisons, func(a, b []Gain) int { return cmp.Compare(len(a), len(b)) })
 }
 
-// LimitsFullKey reports whether a key with all rights becomes limited.
+// LimitsFullKey reports whether the change turns a full key into a limited one.
 func (c RightsChange) LimitsFullKey() bool {
 	return slices.ContainsFunc(c.Before, func(earlier teamlist.Key) bool {
 		key, _ := teamlist.FindKey(c.After, earlier.Fingerprint)
@@ -152,7 +155,7 @@ func patchGain(before, after wire.Signer) Gain {
 	return ""
 }
 
-// allowedWork returns one comparable text for each thing that the limits allow.
+// allowedWork lists everything that the limits allow, as strings that can be compared between two keys.
 func allowedWork(limits *wire.SignerLimits) (work []string) {
 	for _, argv := range limits.Commands {
 		work = append(work, "command "+signerfile.FormatCommand(argv))
@@ -188,7 +191,7 @@ func machineGain(before, after wire.Signer) Gain {
 	return ""
 }
 
-// timeGain compares two ends. The zero time means no end.
+// timeGain returns the gain from changing a key's expiry time, or "". The zero time means "never expires".
 func timeGain(before, after time.Time) Gain {
 	switch {
 	case before.IsZero():

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Restore writes the files again that somebody has removed, reverted or replaced.
+// Restore writes back the accepted files that someone deleted, reverted or overwrote in the team's directory.
 func Restore(ctx context.Context, s Session) error {
 	open := Edit
-	if s.Plane.Team().Mode().HasChain() { // the computer has the signed files, also the lists
+	if s.Plane.Team().Mode().HasChain() { // this workstation has the signed originals, so no signing key is needed
 		open = OpenEditor
 	}
 	editor, err := open(ctx, s)
@@ -29,8 +29,8 @@ func Restore(ctx context.Context, s Session) error {
 	return editor.finishWrite(ctx, err)
 }
 
-// ShareKey seals the team's private keys for the members' computers that lack them. With "again", it does so
-// for all computers.
+// ShareKey encrypts the team's private keys for the member workstations that do not have them yet. With "again", it
+// does so for every workstation.
 func ShareKey(ctx context.Context, s Session, again bool) error {
 	if !s.Plane.Team().Mode().HasChain() {
 		return nil
@@ -40,7 +40,7 @@ func ShareKey(ctx context.Context, s Session, again bool) error {
 		return err
 	}
 	defer editor.Close()
-	if editor.checkDecided() != nil { // a computer may have been removed
+	if editor.checkDecided() != nil { // the member list is in doubt, and a workstation in it may have been removed
 		return nil
 	}
 	sealed, err := editor.Seal(again)
@@ -51,7 +51,7 @@ func ShareKey(ctx context.Context, s Session, again bool) error {
 	return editor.finishWrite(ctx, err)
 }
 
-// NoteEverything notes what this computer knows and the team does not.
+// NoteEverything queues, for Save, all the links, keys and settings that this workstation has and the team does not.
 func NoteEverything(p *localstate.Plane) error {
 	var changes []localstate.TeamChange
 	if p.Team().Settings == nil {
@@ -64,7 +64,7 @@ func NoteEverything(p *localstate.Plane) error {
 	return p.Changes().Note(append(changes, unshared...)...)
 }
 
-// Save writes the noted changes into the team's directory.
+// Save signs this workstation's pending changes (localstate.Changes), and writes them to the team's directory.
 func Save(ctx context.Context, s Session) error {
 	changes, err := s.Plane.Changes().All()
 	if err != nil || len(changes) == 0 {

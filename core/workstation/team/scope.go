@@ -14,7 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Scope is the value of --on: names of machines, or a selector of labels. It chooses by the signed entries.
+// Scope is the parsed value of --on: machine names or a label selector. It matches against the team's signed entries,
+// never against the plane's names and labels.
 type Scope struct {
 	Names    []string // names, IDs and patterns
 	Selector string
@@ -45,7 +46,8 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 	return s, nil
 }
 
-// Choose returns the machines that match, in the order of their names. A name counts only if a person has confirmed it.
+// Choose returns the matching machines, sorted by name. A name that a machine chose for itself does not match until a
+// user confirms it.
 func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err error) {
 	match, err := lookup.MatchLabels(s.Selector)
 	if err != nil {
@@ -66,8 +68,10 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 	return chosen, nil
 }
 
-// Limit returns the keys with rights only on the machines that match now, and these machines. A machine without an address
-// gets no right. The list has no name of a machine, because the depot can read it.
+// Limit restricts keys to the machines that match the scope now, and also returns those machines.
+//
+// The limit identifies each machine by wire.MachineTag rather than by name, because the depot can read the member list.
+// The tag is computed from the stored encryption key, so a machine that has none is left out.
 func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
 	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.Confined() || key.ViewsOnly() }) {
 		return nil, nil, fault.Usagef("--on needs --allow, --allow-script or --allow-fetch")
@@ -76,7 +80,7 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 		return nil, nil, err
 	}
 	for _, word := range s.Names {
-		if found, _ := (Scope{Names: []string{word}}).Choose(chosen); len(found) == 0 { // it has no selector that could be wrong
+		if found, _ := (Scope{Names: []string{word}}).Choose(chosen); len(found) == 0 { // only a selector can cause an error
 			return nil, nil, errNoMachine(word)
 		}
 	}

@@ -10,42 +10,46 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Printer gets the notes for a person.
+// Printer prints messages for the user.
 type Printer interface {
 	Notef(format string, args ...any)
 }
 
-// SigningKey is the person's SSH key. It can sign again after Close.
+// SigningKey is the user's SSH key. It can sign again after Close.
 type SigningKey interface {
 	teamlist.SigningKey
 	Close()
 }
 
-// Session is one person's work with the team of a plane, on this computer.
+// Session holds what the functions in this package need from the running command: the plane, local state, the user's
+// signing key and a Printer.
 type Session struct {
 	Printer
 	Quiet bool // only warnings are printed
-	// ToDo, if set, gets the notes on what a new list leaves for the person to do. Notes about many machines are then short.
+	// ToDo, if set, receives the follow-up tasks that a new member list leaves for the user, so that the command can
+	// print them together. Setting it also shortens messages that list many machines.
 	ToDo  Printer
 	Dirs  localstate.Dirs
 	Plane *localstate.Plane
 	Key   SigningKey
 	// DepotClient returns the command's client for a built-in depot.
 	DepotClient func(depot.Location) *depot.Client
-	// Follow makes Plane use a view that has just been accepted. Choose also changes the person's decisions.
+	// Follow updates Plane's links and keys from a newly accepted view. Choose does the same, and also edits the user's
+	// stored settings for the team.
 	Follow func(*teamdir.View) error
 	Choose func(v *teamdir.View, change func(*localstate.TeamChoice)) error
-	// BeforeEdit returns an error if this computer must sign nothing for the team. It can be nil.
+	// BeforeEdit, if not nil, is called at the start of Edit. It returns an error if this workstation must not sign
+	// anything, for example because it has missed a member list.
 	BeforeEdit func(context.Context) error
 	// LastRead caches the directory for the editors of one command. It can be nil.
 	LastRead *atomic.Pointer[teamdir.Accepted]
-	// PrefersGit keeps the directory of a new or upgraded team out of the depot.
+	// PrefersGit makes a new or upgraded team share its directory through git instead of the depot.
 	PrefersGit bool
-	// NoKeyBackup declines the key backup of a new team.
+	// NoKeyBackup turns off the key backup when creating a team.
 	NoKeyBackup bool
 }
 
-// toDo returns the printer for what the person must still do.
+// toDo returns the printer for what the user must still do.
 func (s Session) toDo() Printer {
 	if s.ToDo != nil {
 		return s.ToDo
@@ -53,14 +57,14 @@ func (s Session) toDo() Printer {
 	return s.Printer
 }
 
-// noteToCommit prints a reminder to commit files, unless the depot carries the directory.
+// noteToCommit prints a reminder to commit files, if the team shares its directory through git.
 func (s Session) noteToCommit(format string, args ...any) {
 	if !s.Quiet && !s.Plane.Team().Mode().InDepot() {
 		s.Notef(format, args...)
 	}
 }
 
-// WithGit returns a part of a message that only a team with git needs, or "".
+// WithGit returns text if the team shares its directory through git, and "" if it uses the depot.
 func WithGit(v *teamdir.View, text string) string {
 	if v.Mode().InDepot() {
 		return ""

@@ -14,7 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Start creates a team in a directory, with the person as its administrator and with all that this computer knows.
+// Start creates a team in a directory, with the user as its administrator. It adds the machines and settings that this
+// workstation already knows.
 func Start(ctx context.Context, s Session, dir string) error {
 	if err := checkNewTeam(s, dir); err != nil {
 		return err
@@ -26,8 +27,8 @@ func Start(ctx context.Context, s Session, dir string) error {
 	return finishStart(ctx, s, dir, string(pin))
 }
 
-// StartOrResume is like Start, but also finishes a start that was interrupted, and changes nothing after
-// one that is complete.
+// StartOrResume is like Start, but is safe to repeat: it finishes an interrupted Start, and accepts a team that is
+// already complete.
 func StartOrResume(ctx context.Context, s Session, dir string) error {
 	choice, err := s.Plane.Membership().Choice()
 	if err != nil {
@@ -42,7 +43,8 @@ func StartOrResume(ctx context.Context, s Session, dir string) error {
 	return finishStart(ctx, s, dir, s.Plane.Login().Key())
 }
 
-// finishStart chooses the team in a directory, and writes what this computer knows into it. "pin" is as for Read.
+// finishStart selects the new team for this plane, and saves this workstation's machines and settings to its directory.
+// See Accept for "pin".
 func finishStart(ctx context.Context, s Session, dir, pin string) error {
 	if err := Read(ctx, s.Dirs, dir, pin); err != nil {
 		return err
@@ -73,7 +75,7 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 	return nil
 }
 
-// queueFirstFiles puts the files of teamdir.Create into the outbox.
+// queueFirstFiles queues the files that teamdir.Create wrote for upload to the depot.
 func queueFirstFiles(ctx context.Context, s Session) error {
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {
@@ -97,7 +99,7 @@ func checkNewTeam(s Session, dir string) error {
 	return CheckOneTeam(s.Dirs, s.Plane, dir, "")
 }
 
-// createList writes the first list, and returns its pin.
+// createList writes the team's first member list, and returns its pin.
 func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, error) {
 	key := s.Key
 	defer key.Close()
@@ -122,7 +124,7 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 	return pin, nil
 }
 
-// IsOfOtherPlane reports whether this computer uses a directory for the team of another plane than p.
+// IsOfOtherPlane reports whether this workstation uses the team in "dir" with a plane other than p.
 func IsOfOtherPlane(dirs localstate.Dirs, p *localstate.Plane, dir string) bool {
 	own, ownErr := p.Membership().Choice()
 	users, usersErr := dirs.PlanesOfTeam(dir, nil)

@@ -13,9 +13,11 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Upgrade moves the directory to the built-in depot, if there is one, and makes older command lines refuse the team. It
-// first prints the members and entries that the administrator will sign, and stops if agree fails. For an upgraded team,
-// it only finishes an interrupted upgrade.
+// Upgrade implements fleet team upgrade. Afterward, older versions of fleet refuse the team, and the built-in depot, if
+// there is one, distributes the directory.
+//
+// It first prints the members and entries that the administrator is about to sign, and stops if "agree" returns an
+// error. If the team is already upgraded, it only finishes any interrupted cleanup.
 func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	editor, err := Edit(ctx, s)
 	if err != nil {
@@ -50,7 +52,8 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	return editor.finishWrite(ctx, err)
 }
 
-// upgradeTo fills the outbox before it writes the list, so that an interruption leaves nothing out.
+// upgradeTo writes the member list that upgrades the team. It queues the existing files for upload first, so that an
+// interruption cannot leave an upgraded team with files that never reach the depot.
 func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
 	if carrier == teamlist.CarrierDepot {
 		t.Writing = t.outbox.Add
