@@ -18,25 +18,28 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Machines has the order addresses and signing keys of machines.
+// Machines stores each machine's encryption key and signing key.
 type Machines struct{ plane *Plane }
 
-// Machines returns that part of the plane's state.
+// Machines returns the machine keys that are stored for this plane.
 func (p *Plane) Machines() Machines { return Machines{p} }
 
-// Address is the local record of a machine's order address, which fleet needs to sign and encrypt orders for that
-// machine. It is never taken from the plane (R37). Each machine's address is in a separate file, because fleet reads
-// it on every connection and there may be thousands of machines.
+// Address is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience that
+// names the machine in a signed order. It never comes from the plane, which could otherwise substitute its own key
+// (R37).
+//
+// Each machine has its own file, because fleet reads the record on every connection and there may be thousands.
 type Address struct {
-	Name string `json:"name,omitempty"` // the machine's name; not set if the address was learned over SSH
+	Name string `json:"name,omitempty"` // the machine's name; not set if the key was learned over SSH
 	// Value is an order.Address in string form. It is empty if the agent is too old to support orders.
 	Value   string `json:"value"`
-	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty if a person entered it
+	Version string `json:"version,omitempty"` // the version of the agent that reported the key; empty if a user entered it
 }
 
 const addressDir = "addresses"
 
-// Address returns a machine's stored order address, or else the team's. The Value field is empty if there is none.
+// Address returns a machine's encryption key from this workstation's own record, or else from the team's entry. The
+// Value field is empty if neither has it.
 func (s Machines) Address(machine string) (a Address, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
@@ -50,8 +53,8 @@ func (s Machines) Address(machine string) (a Address, err error) {
 	return a, err
 }
 
-// FindAddressed looks up a machine by its exact name or ID. It searches only machines that have a stored order
-// address. Only the fields Machine and Name of the result are set.
+// FindAddressed looks up a machine by its exact name or ID, among those that have a local Address record or a team
+// entry. It sets only the Machine and Name fields of the result.
 func (s Machines) FindAddressed(word string) (l Link, found bool, err error) {
 	x := &s.plane.addressed
 	x.mu.Lock()
@@ -70,10 +73,11 @@ func (s Machines) FindAddressed(word string) (l Link, found bool, err error) {
 	return FindLink(x.byWord[word], word, true)
 }
 
-// addressIndex lets a command read the addresses once for all of its names.
+// addressIndex caches the machines' names, so that a command that looks up many of them reads the Address files only
+// once.
 type addressIndex struct {
 	mu     sync.Mutex
-	byWord map[string][]Link // by ID and by name; nil until the addresses are read, and after a write
+	byWord map[string][]Link // by ID and by name; nil until the records are read, and after a write
 }
 
 func (s Machines) readAddressed() ([]Link, error) {
@@ -101,7 +105,8 @@ func (s Machines) readAddressed() ([]Link, error) {
 	return all, nil
 }
 
-// KeepAddress stores a machine's order address. It skips the write if the address is unchanged.
+// KeepAddress stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
+// unchanged.
 func (s Machines) KeepAddress(machine string, a Address) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
@@ -130,9 +135,11 @@ func (s Machines) writeAddress(machine string, a Address) error {
 	return err
 }
 
-// LearnAddress stores the order address, signing key and agent version that a machine reported over a verified SSH
-// connection. An empty address overwrites the stored one only if the version has changed, because an agent that has just
-// started also reports an empty address.
+// LearnAddress stores the encryption key, signing key and agent version that a machine reported over a verified SSH
+// connection.
+//
+// An agent reports no encryption key if it is too old for orders, but even if it has only just started. So an empty key
+// replaces the stored one only when the agent's version has changed.
 func (s Machines) LearnAddress(machine string, id wire.Identity) (Address, error) {
 	known, err := s.Address(machine)
 	if err != nil {
@@ -150,8 +157,8 @@ func (s Machines) LearnAddress(machine string, id wire.Identity) (Address, error
 	return known, s.KeepAddress(machine, known)
 }
 
-// copyAddresses copies order addresses from another Plane's state, without overwriting existing ones. It
-// continues after a failure and returns the first error.
+// copyAddresses copies the machines' keys and unused admissions from the state of another URL of the plane, without
+// overwriting existing keys. It continues after a failure and returns the first error.
 func (s Machines) copyAddresses(from *Plane) error {
 	all, err := os.ReadDir(from.file(addressDir))
 	if os.IsNotExist(err) {
@@ -174,7 +181,7 @@ func (s Machines) copyAddresses(from *Plane) error {
 	return cmp.Or(err, admissionsErr, keysErr)
 }
 
-// Forget removes the links, addresses and unused admissions of machines that were deleted at the plane.
+// Forget removes the links, encryption keys and unused admissions of machines that were deleted at the plane.
 func (s Machines) Forget(ctx context.Context, machines ...string) error {
 	if err := s.plane.Changes().noteMachines(ChangeDeleted, machines); err != nil {
 		return err

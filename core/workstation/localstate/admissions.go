@@ -13,14 +13,14 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Admissions has the records of machines that are about to join.
+// Admissions stores the records of machines that are about to join.
 type Admissions struct{ plane *Plane }
 
-// Admissions returns that part of the plane's state.
+// Admissions returns the admissions that are stored for this plane.
 func (p *Plane) Admissions() Admissions { return Admissions{p} }
 
-// Admission holds the secrets that open the order address of a machine that this computer admitted in advance. They
-// are the fields of a join.Opener.
+// Admission holds the secrets from an admission file that this workstation created. When the machine joins, it sends
+// its encryption key through the plane in encrypted form, and these secrets decrypt and verify it (see join.Opener).
 type Admission struct{ Secret, Key secret.Text }
 
 type admissionFile struct {
@@ -40,11 +40,11 @@ func (s Admissions) Get(machine string) (Admission, error) {
 	return Admission{secret.Of(f.Secret), secret.Of(f.Key)}, err
 }
 
-// Admitted returns the machines that this computer or its team has admitted in advance, and whose address it has not
-// opened yet.
+// Admitted returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
+// encryption key is not known here yet.
 func (s Admissions) Admitted() []string {
 	var ids []string
-	shared, _ := s.plane.Entries().sharedMachines() // the command that needs an address reports the error
+	shared, _ := s.plane.Entries().sharedMachines() // a later key lookup reports the error
 	for id, m := range shared {
 		if m.JoinAddress != "" && m.Address == "" {
 			ids = append(ids, id)
@@ -55,15 +55,17 @@ func (s Admissions) Admitted() []string {
 	return slices.Compact(ids)
 }
 
-// AreShared reports whether the plane has a team whose entries can hold one-time keys.
+// AreShared reports whether admissions' public keys are shared with colleagues. That requires a team whose member lists
+// form a chain.
 func (s Admissions) AreShared() bool { return Exists(s.plane.file(teamChainedFile)) }
 
-// NoteOneTimeKeys gives the team the public one-time keys in an admission.
+// NoteOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
+// orders before it has joined.
 func (s Admissions) NoteOneTimeKeys(machine string, keys join.Keys) error {
 	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.Address.String(), Key: keys.Signing})
 }
 
-// OneTimeKeys returns what a member has given to NoteOneTimeKeys, or the zero value.
+// OneTimeKeys returns the keys that this workstation or a colleague recorded with NoteOneTimeKeys, or the zero value.
 func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
 	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
@@ -97,7 +99,8 @@ func (s Admissions) Forget(machine string) error {
 	return durable.Remove(s.plane.file(admissionDir, machine))
 }
 
-// copyAdmissions copies the secrets from another Plane's state, for the machines whose address is not known yet.
+// copyAdmissions copies admission secrets from the state of another URL of the plane. It skips machines whose
+// encryption key is already known.
 func (s Admissions) copyAdmissions(from *Plane) error {
 	all, err := os.ReadDir(from.file(admissionDir))
 	if err != nil && !os.IsNotExist(err) {

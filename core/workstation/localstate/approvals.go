@@ -11,22 +11,24 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Approval is the record of a machine that a person is about to approve. An admitted machine stops asking, so this is the
-// only copy of its keys if the plane's answer is lost (R7).
+// Approval records a join request before fleet asks the plane to approve it. A machine stops sending its request once
+// it is approved. So if the plane's response is lost, this record is the only remaining copy of the machine's keys
+// (R7).
 type Approval struct {
 	Name string `json:"name,omitempty"`
-	// For a copy of an image.
-	Request  []byte            `json:"request,omitempty"` // as the copy has sealed it
+	// These fields are set if the machine booted from a disk image.
+	Request  []byte            `json:"request,omitempty"` // the machine's encrypted join request
 	Labels   map[string]string `json:"labels,omitempty"`
 	Replaces string            `json:"replaces,omitempty"` // the ID of the old machine
 	Moved    []string          `json:"moved,omitempty"`    // the keys of the labels that the old machine loses
-	// For a long code.
+	// Address is the machine's encryption key, if the user approved it with the full code that the machine showed.
 	Address string `json:"address,omitempty"`
 }
 
 const approvalDir = "approvals"
 
-// BeginApproval stores a record under the public part of a code, which has only letters and digits.
+// BeginApproval stores a record under the public part of the machine's join code. "code" becomes the file name, so it
+// must contain only letters and digits.
 func (s Admissions) BeginApproval(code string, a Approval) error {
 	dir, err := s.plane.subdir(approvalDir)
 	if err != nil {
@@ -40,7 +42,7 @@ func (s Admissions) EndApproval(code string) error {
 	return durable.Remove(s.plane.file(approvalDir, code))
 }
 
-// BegunApprovals returns the records by their codes.
+// BegunApprovals returns the approvals that were begun but not ended, by code.
 func (s Admissions) BegunApprovals() (map[string]Approval, error) {
 	entries, err := os.ReadDir(s.plane.file(approvalDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

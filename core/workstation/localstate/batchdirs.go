@@ -15,7 +15,7 @@ type BatchDir struct {
 	name  string
 }
 
-// BatchDirs are the directories in which package batch keeps what this computer has submitted.
+// BatchDirs are the directories in which package batch records the orders and files that this workstation submitted.
 type BatchDirs struct{ Records, Tickets, Uploads BatchDir }
 
 // BatchDirs returns the directories. Each exists only after its first write.
@@ -41,7 +41,7 @@ func (d BatchDir) Create() error {
 	return err
 }
 
-// WriteJSON replaces a file as a whole.
+// WriteJSON atomically replaces a file, creating the directory if needed.
 func (d BatchDir) WriteJSON(file string, v any) error {
 	if err := d.Create(); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (d BatchDir) WriteJSON(file string, v any) error {
 	return writeJSON(d.Path(file), v)
 }
 
-// These limits apply to the records and to the tickets of one plane.
+// Sweep applies these limits separately to a plane's Records and Tickets directories.
 const (
 	submittedFor   = 30 * 24 * time.Hour // matches the plane's retention period for finished orders
 	maxSubmitted   = 10_000

@@ -7,8 +7,9 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// bucketFile remembers the result of s3.Bucket.Probe. It is no part of depotFile or of a team's settings, because
-// released programs refuse unknown fields there. Each computer finds it out for itself.
+// bucketFile caches how machines must upload to the S3 bucket, as found by s3.Bucket.Probe. It is a separate file
+// because older versions of fleet reject unknown fields in depotFile and in the team's settings. As a result, each
+// workstation probes the bucket itself.
 const bucketFile = "depot-bucket.json"
 
 type bucketRecord struct {
@@ -16,7 +17,8 @@ type bucketRecord struct {
 	Uploads s3.Uploads `json:"uploads"`
 }
 
-// Uploads returns how machines upload to a bucket, once LearnUploads has succeeded. It is empty for the built-in depot.
+// Uploads returns the method by which machines upload to the bucket. It is empty before LearnUploads has succeeded, and
+// for the built-in depot.
 func (d *Depot) Uploads() s3.Uploads {
 	if bucket, isBucket := d.Storage.(*s3.Bucket); isBucket {
 		return bucket.Uploads
@@ -24,7 +26,8 @@ func (d *Depot) Uploads() s3.Uploads {
 	return ""
 }
 
-// LearnUploads finds out how machines upload to a bucket, unless this computer knows it and "again" is false.
+// LearnUploads determines whether the bucket takes uploads by POST or PUT. It uses the cached result unless "again" is
+// true.
 func (d *Depot) LearnUploads(ctx context.Context, dirs Dirs, again bool) error {
 	bucket, isBucket := d.Storage.(*s3.Bucket)
 	if !isBucket {

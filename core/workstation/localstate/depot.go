@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Files in the state directory. They belong to the computer and not to a plane, because no plane knows of a depot.
+// These files are at the top of the state directory, not under a plane, because planes know nothing about depots.
 const (
 	depotFile    = "depot.json"
 	depotKeyFile = "depot-key"
@@ -31,7 +31,7 @@ func (d Dirs) stateFile(name string) (string, error) {
 	return filepath.Join(dir, name), err
 }
 
-// Depot returns the depot that the person has chosen, or nil.
+// Depot returns the depot that the user has chosen, or nil.
 func (d Dirs) Depot() (*depot.Location, error) {
 	path, err := d.stateFile(depotFile)
 	if errors.Is(err, errNoState) {
@@ -53,7 +53,8 @@ func (d Dirs) KeepDepot(place depot.Location) error {
 	return writeJSON(path, place)
 }
 
-// ForgetDepot removes the choice. The key stays, so that earlier output is readable if the depot is chosen again.
+// ForgetDepot forgets which depot the user chose. It keeps the workstation's key, so that old output is still readable
+// if the user chooses that depot again.
 func (d Dirs) ForgetDepot() error {
 	path, err := d.stateFile(depotFile)
 	if err != nil {
@@ -62,7 +63,8 @@ func (d Dirs) ForgetDepot() error {
 	return durable.Remove(path)
 }
 
-// DepotKey returns the key that opens this computer's output in a depot. It creates the key if there is none.
+// DepotKey returns this workstation's private age key, which decrypts its output in the depot. It creates the key on
+// first use.
 func (d Dirs) DepotKey() (*depot.Key, error) {
 	path, err := d.stateFile(depotKeyFile)
 	if err != nil {
@@ -74,7 +76,7 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 			return nil, err
 		}
 		err = durable.CreateFile(path, []byte(key.Secret().Reveal()+"\n"), 0o600)
-		if err != nil && !errors.Is(err, fs.ErrExist) { // another process may be quicker
+		if err != nil && !errors.Is(err, fs.ErrExist) { // another process may have created it first
 			return nil, fmt.Errorf("cannot write state: %w", err)
 		}
 	}
@@ -94,7 +96,8 @@ type Depot struct {
 	depot.Storage
 	Route depot.Route
 	Key   *depot.Key
-	// KeyAdvice says how this computer gets the team's key. It is empty if Key has it, or if there is none.
+	// KeyAdvice tells the user how to obtain the team's private key. It is empty if this workstation already has that
+	// key, or if there is no team key.
 	KeyAdvice string
 
 	place  depot.Location
@@ -107,7 +110,7 @@ func (d *Depot) Name() string {
 	return strings.Join([]string{d.place.URL, d.place.Pin, d.place.Bucket, d.place.Prefix}, " ")
 }
 
-// BuiltIn returns the built-in depot, unless d is a bucket or nil.
+// BuiltIn returns the client for the built-in depot. It returns false if d is nil or an S3 bucket.
 func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
 	if d != nil {
 		builtIn, is = d.Storage.(depot.BuiltIn)
@@ -115,7 +118,7 @@ func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
 	return builtIn, is
 }
 
-// Has reports whether the depot returns a small object behind a URL.
+// Has reports whether the object at a URL can be downloaded from the depot. Use it only for small objects.
 func (d *Depot) Has(ctx context.Context, objectURL string) bool {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
@@ -130,7 +133,8 @@ func (d *Depot) Close() {
 	}
 }
 
-// DepotUsage asks the built-in depot how full it is, with the shares of a team's limited keys. The team can be nil.
+// DepotUsage asks the built-in depot how full it is, and how much each of the team's limited keys is using. The team
+// can be nil.
 func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot.Usage, error) {
 	if !team.Mode().HasChain() {
 		usage, err := d.Usage(ctx, "")
@@ -147,7 +151,7 @@ func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot
 	return usage, err
 }
 
-// DepotFault gives an error of a depot its exit code and its hint. It returns other errors unchanged.
+// DepotFault adds an exit code and a hint to an error from the depot. It returns other errors unchanged.
 func DepotFault(err error) error {
 	refusal, refused := errors.AsType[*depot.Refusal](err)
 	switch {
@@ -171,7 +175,7 @@ func DepotFault(err error) error {
 	return err
 }
 
-// DepotAccess is what a command brings to a depot.
+// DepotAccess holds the client and credentials that OpenDepot needs from the running command.
 type DepotAccess struct {
 	Client   *depot.Client // for a built-in depot
 	Team     *teamdir.View // can be nil
@@ -204,5 +208,5 @@ func OpenDepot(dirs Dirs, place depot.Location, access DepotAccess) (*Depot, err
 	return d, nil
 }
 
-// DepotChange notes that the person has chosen another depot.
+// DepotChange is the pending team change that records that the user chose another depot.
 var DepotChange = TeamChange{Kind: ChangeDepot}

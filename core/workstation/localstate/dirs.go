@@ -21,13 +21,15 @@ import (
 type Dirs struct {
 	Getenv func(string) string
 	UID    int
-	// Job is the invitation of the job that runs the command, or nil. JobErr is set if it cannot be read. State then fails,
-	// so that the job does not act as the account's owner.
+	// Job is the invitation of the job that is running the command, or nil for a user. JobErr is set if the invitation
+	// could not be read. State then fails, because falling back to the account's state would let the job use its
+	// owner's login.
 	Job    *invitation.Invitation
 	JobErr error
 }
 
-// DirsOf returns the Dirs for the current user. A command uses those of its factory, which know of a job.
+// DirsOf returns the Dirs for the current user, with no Job. Commands should get their Dirs from the factory instead,
+// which sets Job.
 func DirsOf(getenv func(string) string) Dirs { return Dirs{Getenv: getenv, UID: os.Getuid()} }
 
 func (d Dirs) home() string { return d.Getenv("HOME") }
@@ -51,7 +53,7 @@ func (d Dirs) ConfigFiles() []string {
 	return append(files, clipath.SystemRoot+"/etc/fleet/config.toml")
 }
 
-// Data returns the directory of the person's plugins and artifacts. It does not create the
+// Data returns the directory of the user's plugins and artifacts. It does not create the
 // directory.
 func (d Dirs) Data() (string, error) {
 	h, err := d.xdg("XDG_DATA_HOME", ".local/share")
@@ -61,7 +63,8 @@ func (d Dirs) Data() (string, error) {
 	return filepath.Join(h, "fleet"), nil
 }
 
-// State returns the state directory. A job with an invitation has its own.
+// State returns the state directory. A job that runs with an invitation gets a separate one from the account that it
+// runs under.
 func (d Dirs) State() (string, error) {
 	if d.JobErr != nil {
 		return "", d.JobErr

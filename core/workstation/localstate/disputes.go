@@ -8,8 +8,9 @@ import (
 
 const disputesFile = "disputed-names.json"
 
-// Dispute records that a name means one machine in a link, and another one at the plane. Commands that work without the
-// plane learn it from here. It never decides where a command goes: it can only stop one.
+// Dispute records that a name refers to one machine in the local links, but to a different machine at the plane. It is
+// stored so that commands that do not contact the plane also notice the conflict. A dispute can only make a command
+// refuse the name; it never redirects the command.
 type Dispute struct {
 	Linked  string `json:"linked"`   // a machine ID
 	AtPlane string `json:"at_plane"` // a machine ID
@@ -22,7 +23,7 @@ func (s Links) Disputes() (map[string]Dispute, error) {
 	return all, err
 }
 
-// SetDisputes records disputes by name. The zero Dispute removes the record of a name.
+// SetDisputes stores disputes by machine name. Passing a zero Dispute clears the one for that name.
 func (s Links) SetDisputes(ctx context.Context, changes map[string]Dispute) error {
 	var all map[string]Dispute
 	return s.plane.update(ctx, disputesFile, &all, func() error {

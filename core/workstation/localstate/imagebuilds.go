@@ -5,7 +5,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// ImageBuild has the flags with which this computer has last built an image. The team's record lacks them.
+// ImageBuild holds the flags with which this workstation last built an image. They are stored locally because the
+// team's record of the image omits them.
 type ImageBuild struct {
 	OS   string `json:"os"`
 	Arch string `json:"arch"`
@@ -16,12 +17,13 @@ func (s Admissions) imageBuildFile(name string) string {
 	return s.plane.file("image-" + name + ".json")
 }
 
-// KeepImageBuild takes the valid name of an image.
+// KeepImageBuild stores the flags of an image build. The caller must have validated the name, which becomes part of a
+// file name.
 func (s Admissions) KeepImageBuild(name string, build ImageBuild) error {
 	return writeJSON(s.imageBuildFile(name), build)
 }
 
-// ImageBuild returns nil if this computer has no readable record of the image.
+// ImageBuild returns nil if this workstation has no readable record of the image.
 func (s Admissions) ImageBuild(name string) (build *ImageBuild) {
 	if wire.CheckName(name) != nil || durable.ReadJSON(s.imageBuildFile(name), &build) != nil {
 		return nil

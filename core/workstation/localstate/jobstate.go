@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// jobState returns the job's state directory, which is below that of the account.
+// jobState returns the job's own state directory, which is inside the account's.
 func (d Dirs) jobState(account string) (string, error) {
 	dir := filepath.Join(account, "jobs", d.Job.Key.Digest().Hex()[:16], "fleet")
 	if !Exists(dir) && hasEarlierState(account, d.Job) {
@@ -23,20 +23,21 @@ func (d Dirs) jobState(account string) (string, error) {
 	return d.private(dir)
 }
 
-// hasEarlierState reports whether the job has used the account's state, as with release ce7e2f90, and no person has. The job
-// must not forget its batches, or the lists that it has accepted.
+// hasEarlierState reports whether the account's state directory really belongs to this job. Older versions of fleet
+// kept a job's state there. If no user has logged in on the account, the job inherits that state, so that it keeps its
+// batches and accepted member lists.
 func hasEarlierState(account string, job *invitation.Invitation) bool {
-	if Exists(filepath.Join(account, "default-plane")) { // only a person's login writes this file
+	if Exists(filepath.Join(account, "default-plane")) { // only a user's login writes this file
 		return false
 	}
 	passes, _ := fs.Glob(os.DirFS(account), TeamsDir+"/*/"+teamPassFile+"-"+job.Key.Digest().Hex()) // the pattern is valid
 	return len(passes) > 0
 }
 
-// notInherited has the names that a job does not copy. The login can be that of another job.
+// notInherited lists the files that copyEarlierState skips. It includes the login, which may belong to a different job.
 var notInherited = []string{"jobs", "verified-plugins", "session", retiredFile, "login-key"}
 
-// copyEarlierState creates "dir" as a whole, or not at all.
+// copyEarlierState copies the account's state to "dir" atomically.
 func copyEarlierState(account, dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
@@ -49,7 +50,7 @@ func copyEarlierState(account, dir string) error {
 	if err := copyInherited(account, draft); err != nil {
 		return err
 	}
-	if err := os.Rename(draft, dir); !Exists(dir) { // another command of the job may be quicker
+	if err := os.Rename(draft, dir); !Exists(dir) { // another command of the job may have created it first
 		return err
 	}
 	return nil

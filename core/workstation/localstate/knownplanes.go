@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// KnownPlanes returns the sorted URLs of the planes that this computer has used.
+// KnownPlanes returns the sorted URLs of the planes that this workstation has used.
 func (d Dirs) KnownPlanes() (urls []string) {
 	planes, err := d.stateFile("planes")
 	if err != nil {
 		return nil
 	}
-	entries, _ := os.ReadDir(planes) // a computer without a plane lacks the directory
+	entries, _ := os.ReadDir(planes) // a workstation without a plane lacks the directory
 	for _, e := range entries {
 		var record planeRecord
 		if durable.ReadJSON(filepath.Join(planes, e.Name(), "plane.json"), &record) == nil && record.URL != "" {
@@ -43,7 +43,8 @@ func (d Dirs) ResolvePlane(word string) string {
 	return matches[0]
 }
 
-// TeamDirBeside returns a directory for the plane's own team, next to one that another plane's team has.
+// TeamDirBeside suggests a directory for this plane's team, when the path "taken" already holds another plane's team.
+// It appends the plane's host name to that path.
 func (p *Plane) TeamDirBeside(taken string) string {
 	host := strings.TrimSuffix(strings.TrimPrefix(p.URL(), "https://"), ":8443")
 	return taken + "-" + strings.NewReplacer(":", "-", "[", "", "]", "").Replace(host)

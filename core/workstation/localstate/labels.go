@@ -2,8 +2,10 @@ package localstate
 
 import "fleet.example/fleet/core/protocol/wire"
 
-// NoteFirstLabels notes the labels of a machine that the plane has just admitted. It skips a machine that the team has
-// already, because the plane chooses the ID, and could so get these labels signed for another machine.
+// NoteFirstLabels queues the labels of a newly admitted machine for the team to sign.
+//
+// It does nothing if the team already has a machine with this ID. The plane assigns the ID, and a compromised plane
+// could return an existing machine's ID to get the labels signed for that machine.
 func (s Changes) NoteFirstLabels(machine string, labels map[string]string) error {
 	if len(labels) == 0 || !wire.IsMachineID(machine) {
 		return nil
@@ -15,7 +17,8 @@ func (s Changes) NoteFirstLabels(machine string, labels map[string]string) error
 	return s.NoteLabels(machine, wire.LabelRequest{Set: labels})
 }
 
-// NoteLabels notes a change of labels for the team. The labels must come from the person, and never from the plane (R48).
+// NoteLabels queues a label change for the team. The user will sign it, so the labels must come from the user and never
+// from the plane (R48).
 func (s Changes) NoteLabels(machine string, req wire.LabelRequest) error {
 	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {

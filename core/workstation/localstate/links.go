@@ -15,10 +15,10 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
-// Links has the SSH destinations of machines.
+// Links stores the SSH destinations of machines.
 type Links struct{ plane *Plane }
 
-// Links returns that part of the plane's state.
+// Links returns the links that are stored for this plane.
 func (p *Plane) Links() Links { return Links{p} }
 
 // Link records a machine's SSH destination.
@@ -28,14 +28,14 @@ type linkFile struct {
 	Links map[string]Link `json:"links"` // the key is the machine ID
 }
 
-// linkStore has the links of a plane in memory. All uses of a plane in one command share it, so the command parses
-// the file once, and again only after a change.
+// linkStore caches a plane's links in memory. All Plane values in one command share it, so links.json is parsed again
+// only when it changes.
 type linkStore struct {
 	writer linkWriter
 	file   durable.Cached[linkIndex]
 }
 
-// linkIndex is the content of links.json, prepared for lookups. Nobody changes it.
+// linkIndex is the content of links.json, prepared for lookups. It must not be modified afterward.
 type linkIndex struct {
 	linkFile
 	sorted []Link // by name and ID
@@ -43,7 +43,7 @@ type linkIndex struct {
 
 func (x *linkIndex) prepare() {
 	for id, l := range x.Links {
-		if l.Sudo() { // a released program has put the team's account into the destination
+		if l.Sudo() { // older versions wrongly put root@ in the destination of a sudo link
 			l.Host = strings.TrimPrefix(l.Host, "root@")
 			x.Links[id] = l
 		}
@@ -73,7 +73,7 @@ func (s Links) All() ([]Link, error) {
 	return append([]Link{}, x.sorted...), nil
 }
 
-// Find is the function FindLink on all links. A full name or ID needs no search.
+// Find looks up a stored link as FindLink does, but uses the index when "word" is a full name or ID.
 func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
 	x, err := s.linkIndex()
 	if err != nil {
@@ -126,7 +126,7 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	})
 }
 
-// Attempt is the result of a connection to a machine, as Link.Last and Link.At have it.
+// Attempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.Last and Link.At.
 type Attempt struct {
 	Last string
 	At   wire.TimeText
@@ -170,7 +170,7 @@ func (s Links) copyLinks(ctx context.Context, from *Plane) error {
 	})
 }
 
-// Remove removes the links of machines from this computer, with one write.
+// Remove removes the links of machines from this workstation, with one write.
 func (s Links) Remove(ctx context.Context, machines ...string) error {
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		for _, id := range machines {
@@ -220,7 +220,7 @@ func (s Links) Has(machine string) bool {
 	return found
 }
 
-// AddIdentity adds a key file to each link that names its keys with -i.
+// AddIdentity adds an SSH key file to every link that already specifies keys with -i.
 func (s Links) AddIdentity(ctx context.Context, file string) error {
 	return s.updateLinks(ctx, func(links map[string]Link) {
 		for id, l := range links {
@@ -230,7 +230,8 @@ func (s Links) AddIdentity(ctx context.Context, file string) error {
 	})
 }
 
-// WithIdentity adds a key file to ssh flags that have -i. Without -i, the person's ssh configuration chooses the key.
+// WithIdentity adds a key file to ssh flags that already contain -i. It leaves other flags unchanged, because the
+// user's SSH configuration then chooses the key.
 func WithIdentity(args []string, file string) []string {
 	flags, err := sshconfig.FlagsOf(args)
 	if err != nil || len(flags.Identities) == 0 || slices.Contains(flags.Identities, file) {

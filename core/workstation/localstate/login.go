@@ -16,13 +16,13 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Login has the last login: the person, the key and the sessions.
+// Login stores the last login to a plane: the user, the SSH key and the session tokens.
 type Login struct{ plane *Plane }
 
-// Login returns that part of the plane's state.
+// Login returns the login that is stored for this plane.
 func (p *Plane) Login() Login { return Login{p} }
 
-// LimitedKeyHint explains why a limited key gets no connection to a machine.
+// LimitedKeyHint explains why a limited key cannot connect to a machine.
 const LimitedKeyHint = "your key is limited and works only with fleet run; to see what it allows: fleet team status"
 
 // HasLimitedKey reports whether the key of the last login is a limited key of the team.
@@ -34,7 +34,7 @@ func (s Login) HasLimitedKey() bool {
 	return key != nil && key.Limited
 }
 
-// Keep stores the session that the key with this fingerprint has opened.
+// Keep stores a new login session. "key" is the fingerprint of the SSH key that logged in.
 func (s Login) Keep(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) error {
 	err := s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
 		if err := s.retireSession(); err != nil {
@@ -53,10 +53,10 @@ func (s Login) Keep(ctx context.Context, url, rootsPEM, key string, a wire.Login
 	return err
 }
 
-// Person returns the name of the person who logged in last.
+// Person returns the name of the user who logged in last.
 func (s Login) Person() string { return s.plane.rec.Person }
 
-// Key returns the fingerprint of the key with which the person last logged in.
+// Key returns the fingerprint of the key with which the user last logged in.
 func (s Login) Key() string { return s.plane.rec.Key }
 
 // PublicKey returns the last login's public key in authorized_keys format. It returns "" if that login used an
@@ -75,7 +75,7 @@ func (s Login) KeepKey(ctx context.Context, authorized string) error {
 func (s Login) KeyFile() string {
 	b, err := durable.ReadPrivate(s.plane.file("login-key"), 4096)
 	if err != nil {
-		return "" // ignore the error: the person can still pass --key
+		return "" // ignore the error: the user can still pass --key
 	}
 	return strings.TrimSuffix(string(b), "\n")
 }
@@ -89,7 +89,7 @@ func (s Login) SetKeyFile(path string) error {
 	return durable.WriteFile(s.plane.file("login-key"), []byte(path+"\n"), 0o600)
 }
 
-// Session returns the login session's token. If the session is missing or expired, the error tells the person
+// Session returns the login session's token. If the session is missing or expired, the error tells the user
 // to log in.
 func (s Login) Session() (secret.Text, error) {
 	need := func(format string) error {
@@ -108,18 +108,19 @@ func (s Login) Session() (secret.Text, error) {
 	return secret.Of(string(b)), nil
 }
 
-// SessionSeemsOver reports whether the session has expired by this computer's clock.
+// SessionSeemsOver reports whether the session has expired by this workstation's clock.
 func (s Login) SessionSeemsOver() bool {
 	at, err := time.Parse(time.RFC3339Nano, s.plane.rec.Expires)
 	return err == nil && time.Now().After(at)
 }
 
-// replacedKeyFile has the fingerprints of the old key and of the new key, while a replacement is not finished.
+// replacedKeyFile holds the fingerprints of the old and new key while fleet team replace-key is in progress.
 const replacedKeyFile = "replaced-key"
 
-// KeyReplacedBy returns the old key of an unfinished replacement by this key, or "". Both are fingerprints.
+// KeyReplacedBy returns the key that an unfinished fleet team replace-key was replacing with "next", or "". Both are
+// fingerprints.
 func (s Login) KeyReplacedBy(next string) string {
-	text, _ := durable.ReadPrivate(s.plane.file(replacedKeyFile), 4096) // without the file, the person names the old key
+	text, _ := durable.ReadPrivate(s.plane.file(replacedKeyFile), 4096) // without the file, the user names the old key
 	old, found := strings.CutSuffix(string(text), " "+next+"\n")
 	if !found {
 		return ""
@@ -127,7 +128,8 @@ func (s Login) KeyReplacedBy(next string) string {
 	return old
 }
 
-// BeginReplacement remembers the old key, because the login with the new key forgets it.
+// BeginReplacement records the old and new key of fleet team replace-key. Logging in with the new key overwrites the
+// stored login key, so an interrupted command would otherwise not know which key to remove.
 func (s Login) BeginReplacement(old, next string) error {
 	return durable.WriteFile(s.plane.file(replacedKeyFile), []byte(old+" "+next+"\n"), 0o600)
 }

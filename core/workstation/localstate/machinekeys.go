@@ -10,23 +10,25 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// keyDir has a KeyRecord for each machine whose signing key this computer has learned itself.
+// keyDir holds a KeyRecord for each machine whose signing key this workstation learned directly, rather than from the
+// team.
 const keyDir = "machine-keys"
 
-// KeyRecord is a machine's signing key. This computer's own record takes precedence over the team's entry until that entry's key changes.
+// KeyRecord is the public key with which a machine signs its results. This workstation's own record overrides the
+// team's entry, until a colleague changes the key in that entry.
 type KeyRecord struct {
-	Key   machinekey.Public `json:"key"`   // empty if the machine is known to sign nothing
-	Since time.Time         `json:"since"` // when this computer has learned the key
+	Key   machinekey.Public `json:"key"`   // empty if the machine does not sign its results
+	Since time.Time         `json:"since"` // when this workstation learned the key
 }
 
-// Key returns the recorded signing key of a machine: this computer's, or else the team's. It is empty if there is
+// Key returns the recorded signing key of a machine: this workstation's, or else the team's. It is empty if there is
 // none. It never comes from the plane (R37).
 func (s Machines) Key(machine string) (machinekey.Public, error) {
 	record, err := s.KeyRecord(machine)
 	return record.Key, err
 }
 
-// KeyRecord is like Key, but also says since when this computer has the key.
+// KeyRecord is like Key, but also returns when this workstation learned the key.
 func (s Machines) KeyRecord(machine string) (record KeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return record, nil
@@ -40,8 +42,8 @@ func (s Machines) KeyRecord(machine string) (record KeyRecord, err error) {
 	return record, err
 }
 
-// KeepKey records a key that is proven to be the machine's, also for the team. An empty key says that the machine
-// signs nothing.
+// KeepKey stores a machine's signing key, and queues it for the team. The caller must have verified that the key is the
+// machine's. An empty key means that the machine does not sign its results.
 func (s Machines) KeepKey(machine string, key machinekey.Public) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
@@ -55,8 +57,8 @@ func (s Machines) KeepKey(machine string, key machinekey.Public) error {
 	return s.changeMachineKey(machine, key)
 }
 
-// ForgetKey makes a machine's unsigned results and output count again. Only a later order or SSH connection
-// teaches the key anew.
+// ForgetKey forgets a machine's signing key, so that fleet accepts unsigned results and output from it again. fleet
+// relearns the key from a later order or SSH connection.
 func (s Machines) ForgetKey(machine string) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
@@ -101,11 +103,12 @@ func (s Machines) copyMachineKeys(from *Plane) error {
 	return nil
 }
 
-// proofsFile exists if the plane is known to pass on the signatures of results, which a released plane drops. Nothing
-// that the plane says removes the file, so it cannot switch the check off by posing as an old one.
+// proofsFile exists once the plane is known to forward machines' signatures on results. Older planes drop them, so
+// fleet must tolerate unsigned results from those. No response from the plane removes the file, so a compromised plane
+// cannot disable the check by pretending to be old.
 const proofsFile = "passes-proofs"
 
-// ExpectProofs records that the plane passes on the signatures of results.
+// ExpectProofs records that the plane forwards machines' signatures on results.
 func (s Machines) ExpectProofs() error {
 	if s.plane.noState != nil || Exists(s.plane.file(proofsFile)) {
 		return nil
@@ -113,8 +116,8 @@ func (s Machines) ExpectProofs() error {
 	return durable.WriteFile(s.plane.file(proofsFile), nil, 0o600)
 }
 
-// ExpectsProofs reports whether a result without any signature is suspect. A team with a chain needs a plane that passes
-// on signatures.
+// ExpectsProofs reports whether the plane should be forwarding machines' signatures on results, so that a missing one
+// is suspicious. It is always true for a team with a chain, which requires a plane that is new enough.
 func (s Machines) ExpectsProofs() bool {
 	return Exists(s.plane.file(proofsFile)) || Exists(s.plane.file(teamChainedFile))
 }

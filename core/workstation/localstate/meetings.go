@@ -13,14 +13,14 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// Meetings has the meetings that may be open.
+// Meetings stores the relayed connections that may still be open.
 type Meetings struct{ plane *Plane }
 
-// Meetings returns that part of the plane's state.
+// Meetings returns the relayed connections that are stored for this plane.
 func (p *Plane) Meetings() Meetings { return Meetings{p} }
 
-// Meeting is the local record of a meeting that may be open, so that further commands need no order. It contains the key
-// that logs in there, and nowhere else.
+// Meeting records a relayed connection, so that later commands can reuse it instead of sending the machine another
+// order. Pass contains an SSH key that works only for this connection.
 type Meeting struct {
 	Machine string           `json:"machine"`
 	Order   string           `json:"order"`
@@ -30,11 +30,11 @@ type Meeting struct {
 
 const meetingDir = "meetings"
 
-// Get returns the record for a machine, or nil. It removes a record whose time is over.
+// Get returns the stored relayed connection to a machine, or nil. It deletes an expired record.
 func (s Meetings) Get(machine string) *Meeting {
 	var m *Meeting
 	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.file(meetingDir, machine), &m) != nil || m == nil {
-		return nil // a new meeting replaces a damaged record
+		return nil // a new relayed connection will overwrite a damaged record
 	}
 	if time.Now().After(m.Until) {
 		s.Drop(m)
@@ -56,7 +56,8 @@ func (s Meetings) All() (all []*Meeting) {
 // Keep writes a record. The caller holds Lock.
 func (s Meetings) Keep(m *Meeting) error { return writeJSON(s.plane.file(meetingDir, m.Machine), m) }
 
-// Drop removes a record, unless a later one has replaced it. A record that stays costs the next command a request.
+// Drop removes the record of m, unless a newer connection has replaced it. It ignores errors, because a stale record
+// only costs the next command one request.
 func (s Meetings) Drop(m *Meeting) {
 	var stored Meeting
 	if durable.ReadJSON(s.plane.file(meetingDir, m.Machine), &stored) == nil && stored.Order == m.Order {
@@ -64,7 +65,8 @@ func (s Meetings) Drop(m *Meeting) {
 	}
 }
 
-// Lock lets one command at a time ask for meetings, so that commands which start together share one.
+// Lock lets only one command at a time request relayed connections, so that commands that start together share a
+// connection instead of each opening one.
 func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
 	dir, err := s.plane.subdir(meetingDir)
 	if err != nil {
@@ -74,7 +76,7 @@ func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	err = filelock.Wait(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may wait for a touch
+	err = filelock.Wait(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may be waiting for the user to touch a security key
 	if errors.Is(err, filelock.ErrHeld) {
 		err = errors.New("another command has been waiting for a relayed connection for three minutes")
 	}
@@ -87,7 +89,8 @@ func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
 
 const meetingDepotFile = "meeting-depot.json"
 
-// KeepMeetingDepot stores the built-in depot that serves meetings beside a bucket. A nil place removes it.
+// KeepMeetingDepot stores which built-in depot relays connections when the main depot is an S3 bucket, which cannot
+// relay. A nil place removes the setting.
 func (d Dirs) KeepMeetingDepot(place *depot.Location) error {
 	path, err := d.stateFile(meetingDepotFile)
 	if err != nil {
@@ -99,7 +102,7 @@ func (d Dirs) KeepMeetingDepot(place *depot.Location) error {
 	return writeJSON(path, place)
 }
 
-// MeetingDepot returns the depot of KeepMeetingDepot, or nil.
+// MeetingDepot returns the depot that KeepMeetingDepot stored, or nil.
 func (d Dirs) MeetingDepot() (*depot.Location, error) {
 	path, err := d.stateFile(meetingDepotFile)
 	if err != nil || !Exists(path) {

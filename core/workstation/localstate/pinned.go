@@ -30,7 +30,7 @@ func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 	return planeclient.VerifyPin(ctx, url, pin)
 }
 
-// openPinned is like OpenPlane, but also accepts a plane that this computer does not know yet. It then fetches
+// openPinned is like OpenPlane, but also accepts a plane that this workstation does not know yet. It then fetches
 // and stores the plane's root certificate. The default plane does not change.
 //
 // A container often has no home directory that it can write to. If the caller has an automation token
@@ -106,7 +106,7 @@ func (p *Plane) HasPin(pin string) bool {
 }
 
 // CurrentPin returns the pin of the plane's root certificate, or "" if the plane uses a publicly trusted
-// certificate. If this computer trusts several roots, as it does after a rotation, currentPin connects to the
+// certificate. If this workstation trusts several roots, as it does after a rotation, CurrentPin connects to the
 // plane to find out which one is in use.
 func CurrentPin(ctx context.Context, url, rootsPEM string) (_ string, err error) {
 	var pins []string

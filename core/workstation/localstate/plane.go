@@ -21,14 +21,14 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Plane is the local state for one plane. Its own methods concern the URL, the root certificates and the audit log.
-// Every other subject has a type: Login, Links, Machines, Admissions, Meetings and BatchDirs, and for the team, Membership,
+// Plane is the local state for one plane. Its own methods cover the URL, root certificates and audit log. The rest is
+// reached through accessors: Login, Links, Machines, Admissions, Meetings and BatchDirs, and for the team, Membership,
 // Entries, Changes and Lists.
 type Plane struct {
 	dir string
 	rec planeRecord
-	// noState is nil unless the plane has no state directory, and then gives the reason. Such a plane reads no files,
-	// and each write fails with this error.
+	// noState is set if there is no writable state directory, as in some containers, and holds the reason. Reads then
+	// find nothing, and writes fail with this error.
 	noState error
 
 	ownLinks    linkStore
@@ -73,7 +73,7 @@ func (d Dirs) planeDir(url string) (string, error) {
 	return d.private(filepath.Join(st, "planes", hex.EncodeToString(sum[:8])))
 }
 
-// ErrNoPlane means that this computer has no stored login for the plane.
+// ErrNoPlane means that this workstation has no stored login for the plane.
 var ErrNoPlane = errors.New("you are not logged in on this workstation")
 
 // firstLogin returns a hint that explains how to log in to a plane for the first time.
@@ -81,7 +81,7 @@ func firstLogin(url string) string {
 	return "log in with fleet login " + printable.Shell(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
 }
 
-// OpenPlane returns the plane with the given URL. An empty URL selects the plane that the person last logged
+// OpenPlane returns the plane with the given URL. An empty URL selects the plane that the user last logged
 // in to.
 func (d Dirs) OpenPlane(url string) (*Plane, error) {
 	if url == "" {
@@ -161,7 +161,7 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 	}
 }
 
-// Dir returns the directory with this computer's state for the plane.
+// Dir returns the directory with this workstation's state for the plane.
 func (p *Plane) Dir() string { return p.dir }
 
 // file returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
@@ -187,7 +187,7 @@ func (p *Plane) URL() string { return p.rec.URL }
 // stands for the root certificates of the operating system.
 func (p *Plane) RootsPEM() string { return p.rec.RootsPEM }
 
-// AuditHead returns the last audit entry that was verified on this computer. Seq is 0 if
+// AuditHead returns the last audit entry that was verified on this workstation. Seq is 0 if
 // there is none.
 func (p *Plane) AuditHead() wire.AuditHead {
 	return wire.AuditHead{Seq: p.rec.AuditSeq, Hash: p.rec.AuditHash}
@@ -245,7 +245,7 @@ func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
 	return p.Changes().Note(TeamChange{Kind: ChangePlane})
 }
 
-// Successor returns the state that Follow has copied from p, or nil.
+// Successor returns the state stored under the plane's new URL if the plane has moved (see Follow), or nil.
 func (p *Plane) Successor(d Dirs) *Plane {
 	u, err := p.URLs()
 	if err != nil || u.To == "" || u.To == p.URL() {

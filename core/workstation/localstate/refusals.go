@@ -11,8 +11,9 @@ import (
 
 const refusalsDir = "refused-logins"
 
-// refusal records that sshd or sudo has refused this computer's login. OpenSSH blocks an address after a few refusals, so fleet does
-// not repeat a login that nobody has asked for. Losing the record costs one more attempt, so errors are ignored.
+// refusal records that sshd or sudo rejected this workstation's login. OpenSSH blocks a client's IP address after a few
+// failures, so fleet does not retry such a login unless the user asks for it. Errors with the record are ignored,
+// because losing it only costs one more attempt.
 type refusal struct {
 	Destination []string  `json:"destination"`
 	At          time.Time `json:"at"`
@@ -25,10 +26,10 @@ func (s Links) NoteRefusal(l Link) {
 	}
 }
 
-// ForgetRefusal records that a login has worked.
+// ForgetRefusal clears the record of a rejected login, after a login has succeeded.
 func (s Links) ForgetRefusal(l Link) { os.Remove(s.plane.file(refusalsDir, l.Machine)) }
 
-// RefusedWithin reports whether SSH has recently refused a login at the link's present destination.
+// RefusedWithin reports whether a login to the link's current destination was rejected less than "age" ago.
 func (s Links) RefusedWithin(l Link, age time.Duration) bool {
 	var last refusal
 	err := durable.ReadJSON(s.plane.file(refusalsDir, l.Machine), &last)

@@ -30,8 +30,8 @@ func ReadSecret(path string) ([]byte, error) {
 	return textfile.Decode(b), err
 }
 
-// isMountedSecret reports whether a file looks like a secret of Docker or Kubernetes. These are readable for everybody in the
-// container, and chmod fails on their read-only mount.
+// isMountedSecret reports whether a file looks like a Docker or Kubernetes secret. ReadSecret accepts these although
+// they are world-readable, because they are mounted read-only and the user cannot fix their mode.
 func isMountedSecret(path string) bool {
 	const readOnly = 1 // ST_RDONLY on Linux, MNT_RDONLY on macOS
 	var mount syscall.Statfs_t
@@ -42,7 +42,7 @@ func isMountedSecret(path string) bool {
 	return mount.Flags&readOnly != 0 && st.Mode().Perm()&0o022 == 0
 }
 
-// ReadInvitation is like ReadSecret, but also reads a pipe that strangers cannot write to.
+// ReadInvitation is like ReadSecret, but also accepts a pipe that is not world-writable.
 func ReadInvitation(path string) ([]byte, error) {
 	st, err := os.Stat(path)
 	if err == nil && st.Mode().Type() == fs.ModeNamedPipe && st.Mode().Perm()&0o002 == 0 {

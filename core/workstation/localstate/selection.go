@@ -12,14 +12,14 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Selection names a plane.
+// Selection says which plane a command should use, as given by flags, variables and configuration.
 type Selection struct {
 	URL      string // "" selects the plane of the last login
 	Pin      string // of its root certificate, or ""
 	HasToken bool   // the caller has an automation token, and needs no login
 }
 
-// Open is like Dirs.OpenPlane. With a pin, it also fetches the root certificate of a plane that this computer does not know.
+// Open is like Dirs.OpenPlane. With a pin, it also fetches the root certificate of a plane that this workstation does not know.
 func (s Selection) Open(ctx context.Context, d Dirs) (*Plane, error) {
 	if s.Pin != "" {
 		return d.openPinned(ctx, s.URL, s.Pin, s.HasToken)
@@ -31,8 +31,8 @@ func (s Selection) Open(ctx context.Context, d Dirs) (*Plane, error) {
 	return p, err
 }
 
-// OrTeam returns the selection with the team's plane as the default. The team's pin applies
-// only without a login, because only fleet login replaces the root of a login.
+// OrTeam fills in a missing URL and CA pin from the team's settings. It uses the team's pin only if the user has not
+// logged in to that plane, because only fleet login may replace the root certificate of an existing login.
 func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
 	if v.Settings == nil {
 		return s, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not specify a plane", v.Dir).
@@ -50,13 +50,14 @@ func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
 	return s, nil
 }
 
-// Shared is what all Plane values of one command have in common. It is safe for concurrent use.
+// Shared holds the state that all Plane values in one command share. It is safe for concurrent use.
 type Shared struct {
 	links   sync.Map // a *linkStore for each directory of a plane
 	changed atomic.Pointer[Plane]
 }
 
-// Add makes a plane share its parsed links, and report its changes. Call it before other goroutines use the plane.
+// Add makes p use the shared cache of links, and report its pending team changes to Changed. Call it before other
+// goroutines use p.
 func (s *Shared) Add(p *Plane) {
 	if p.noState != nil || p.sharedLinks != nil {
 		return
@@ -66,5 +67,5 @@ func (s *Shared) Add(p *Plane) {
 	p.team.changed = &s.changed
 }
 
-// Changed returns the plane for which the command has changed something that its team shares, or nil.
+// Changed returns the plane for which this command queued changes for the team, or nil.
 func (s *Shared) Changed() *Plane { return s.changed.Load() }

@@ -20,16 +20,18 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Invariant: this computer forgets the token of a login session only when the plane has ended the session, or when it
-// has expired. A new login or a logout first moves the token to retiredFile, where no command uses it except to end it.
-// A login does not end the same person's earlier session, because running commands may still use it.
+// fleet logout must be able to revoke every login session that this workstation opened. So a token is forgotten only
+// after the plane has revoked it, or it has expired.
 //
-// A released version of fleet does not know retiredFile, and forgets the session that it replaces.
+// A new login or a logout moves the previous token to retiredFile, where it is kept only to be revoked. Logging in
+// again as the same user does not revoke it yet, because running commands may still be using it. Older versions of
+// fleet ignore retiredFile, and simply overwrite the previous token.
 
 const (
 	// retiredFile has one line for each session: the token, and the time when it expires.
 	retiredFile = "retired-sessions"
-	// maxRetired is how many sessions a plane keeps for one person. It ends older ones by itself.
+	// maxRetired limits retiredFile to the number of sessions that the plane keeps per user. The plane revokes older
+	// ones itself.
 	maxRetired = 2048
 	// maxRetiredBytes is the size limit of retiredFile.
 	maxRetiredBytes = 1 << 20
@@ -45,8 +47,8 @@ func (s retiredSession) expired() bool {
 	return err == nil && time.Now().After(at)
 }
 
-// readExposed reads a file with sessions, whatever its mode is: a token that others could read must be ended all the
-// more. A missing file is empty.
+// readExposed reads a file of session tokens without checking its permissions. The tokens are read only to revoke them,
+// which matters even more if others could read the file. A missing file counts as empty.
 func readExposed(path string) (string, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,8 +65,8 @@ func readExposed(path string) (string, error) {
 	return string(b), nil
 }
 
-// parseSessions reads the lines of retiredFile, or the line of the file "session", which has no time. It skips lines
-// that cannot be sent as a token.
+// parseSessions parses retiredFile or the "session" file. The latter contains no expiry time, so "expires" supplies it.
+// Lines that do not start with a plausible token are skipped.
 func parseSessions(text, expires string) (all []retiredSession) {
 	for line := range strings.Lines(text) {
 		token, own, found := strings.Cut(strings.TrimSpace(line), " ")
@@ -110,8 +112,8 @@ func (s Login) retireSession() error {
 	return s.writeRetired(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
 }
 
-// End stops using the login session on this computer. EndSessions then ends it at the plane. Everything else that is
-// stored about the plane stays.
+// End logs out locally: it retires the session token and drops the relayed connections, but keeps the plane's other
+// state. Call EndSessions afterward to revoke the token at the plane.
 func (s Login) End(ctx context.Context) error {
 	return s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
 		if err := s.retireSession(); err != nil {
@@ -124,8 +126,8 @@ func (s Login) End(ctx context.Context) error {
 	})
 }
 
-// EndSessions ends all sessions that this computer has for the plane, except the current one. That includes sessions
-// from the plane's other URLs. After an error, another call continues with the sessions that are left.
+// EndSessions revokes all of this workstation's login sessions at the plane except the current one, including those
+// stored under the plane's other URLs. After an error, calling it again continues with the remaining sessions.
 func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
 	all, err := s.unusedSessions()
 	if err != nil || len(all) == 0 {
@@ -139,7 +141,7 @@ func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM strin
 	ended := map[secret.Digest]bool{}
 	var planeErr error
 	for _, session := range all {
-		// The plane is asked about an expired session too, because this computer's clock may be wrong.
+		// Revoke even a session that looks expired, because this workstation's clock may be wrong.
 		err := client.As(session.token).Logout(ctx)
 		if err != nil && fault.Of(err).Code != wire.CodeLoginRequired && !session.expired() {
 			planeErr = err
@@ -157,7 +159,7 @@ func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM strin
 	return cmp.Or(planeErr, err)
 }
 
-// unusedSessions returns the sessions that EndSessions ends.
+// unusedSessions returns the stored login sessions other than the current one.
 func (s Login) unusedSessions() ([]retiredSession, error) {
 	all, err := s.sessionsIn(retiredFile)
 	if err != nil {

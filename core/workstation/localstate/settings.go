@@ -32,7 +32,7 @@ type file struct {
 	Updates   *string `toml:"updates"`
 	DetachKey *string `toml:"detach_key"`
 
-	Transports []transportTable `toml:"transport"` // has no flag that it sets
+	Transports []transportTable `toml:"transport"` // has no corresponding flag
 }
 
 // SettingKeys returns the keys of config.toml.
@@ -55,7 +55,7 @@ func (t transportTable) rule() sshconfig.TransportRule {
 	return sshconfig.TransportRule{Hosts: t.Hosts, Transport: sshconfig.Transport{Name: t.Name, Options: t.Options}}
 }
 
-// transportRules returns the rules of the person's configuration file, and then those of the system's.
+// transportRules returns the rules of the user's configuration file, and then those of the system's.
 func transportRules(d Dirs) ([]sshconfig.TransportRule, error) {
 	var rules []sshconfig.TransportRule
 	for _, path := range d.ConfigFiles() {

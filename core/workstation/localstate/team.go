@@ -11,17 +11,19 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// A computer keeps what it has accepted of a team's directory in teams/ID of its state. Every command compares
-// the directory's stamp with the stored one, and has the directory read again if they differ.
+// The files in teams/ID of the state directory cache what this workstation has accepted from a team's directory. A
+// command compares the directory's teamdir.Stamp with the cached one, and verifies the directory again only if they
+// differ.
 const (
 	TeamsDir         = "teams"
 	TeamViewFile     = "view.json"     // a teamdir.View; it is written last
 	TeamMachinesFile = "machines.json" // a list of teamdir.Machine
-	// ChainPrefix begins the names of these files for a team with a chain, because released programs cannot read them.
+	// ChainPrefix is prepended to these file names for a team whose member lists form a chain. Older versions of fleet
+	// cannot parse that state, so it must not be in the files that they read.
 	ChainPrefix = "chain-"
 )
 
-// TeamFile returns the name of one of these files for a team.
+// TeamFile returns the name of a state file such as TeamViewFile for this team, adding ChainPrefix if needed.
 func TeamFile(v *teamdir.View, name string) string {
 	if v.Mode().HasChain() {
 		return ChainPrefix + name
@@ -29,7 +31,7 @@ func TeamFile(v *teamdir.View, name string) string {
 	return name
 }
 
-// TeamState returns the directory that holds what this computer has accepted of a team. It creates the directory.
+// TeamState returns the path of this workstation's private state for a team, creating the directory if needed.
 func (d Dirs) TeamState(id string) (string, error) {
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
@@ -38,7 +40,7 @@ func (d Dirs) TeamState(id string) (string, error) {
 	return d.private(filepath.Join(teams, id))
 }
 
-// TeamAt returns the team that this computer has last read in a directory, or nil.
+// TeamAt returns the stored view of the team that this workstation last read from "dir", or nil.
 func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
@@ -64,13 +66,14 @@ func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 	return nil, nil
 }
 
-// PlanesOfTeam returns the planes that use the team in a directory. v is that team, or nil.
+// PlanesOfTeam returns the planes that use the team in "dir". If v is not nil, it also returns those that use the same
+// team from another path.
 func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 	planes, err := d.stateFile("planes")
 	if err != nil {
 		return nil, err
 	}
-	entries, _ := os.ReadDir(planes) // a computer without a plane lacks the directory
+	entries, _ := os.ReadDir(planes) // a workstation without a plane lacks the directory
 	var all []*Plane
 	for _, e := range entries {
 		p := &Plane{dir: filepath.Join(planes, e.Name())}

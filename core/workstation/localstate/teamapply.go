@@ -13,27 +13,31 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// The team's machines become ordinary links, so that every command and the mux use them. applyMachines compares three
-// things: the team's entry, the entry as it was last applied, and the local link. A link that the person has made stays
-// until the team's link changes. A local change that is not saved yet always stays.
+// applyMachines copies the team's links into links.json, so that commands and the mux treat them like any other link.
 //
-// The links are written before the record of what was applied. After a crash in between, a link of the team counts as
-// the person's own, which is harmless.
+// It is a three-way merge of the team's entry, the entry as it was last applied, and the local link. A link that the
+// user created is kept until the team's link for that machine changes. A local change that has not been saved to the
+// team is always kept.
+//
+// links.json is written before the record of what was applied. A crash in between makes a team link look like the
+// user's own, which is harmless.
 
-// sharedMachine is a team's entry as it was last applied.
+// sharedMachine is a copy of a machine's team entry, as of the last time that applyMachines ran.
 type sharedMachine struct {
 	Name    string        `json:"name,omitempty"`
 	Address string        `json:"address,omitempty"`
 	Link    *teamdir.Link `json:"link,omitempty"`
-	// Only a team with a chain has keys and labels.
+	// These fields are set only for a team whose member lists form a chain.
 	JoinAddress string            `json:"join_address,omitempty"`
 	JoinKey     machinekey.Public `json:"join_key,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
 	Key         machinekey.Public `json:"key,omitempty"`
-	KeySince    time.Time         `json:"key_since,omitzero"` // when this computer has first seen Key
-	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
+	KeySince    time.Time         `json:"key_since,omitzero"` // when this workstation first saw Key
+	// Imported is the destination of the local link that was created from Link. It is nil if no link was created, for
+	// example because the user has their own.
 	Imported []string `json:"imported,omitempty"`
-	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
+	// Personal holds the ssh flags of the user's last link to the machine. If the link is withdrawn until the user
+	// approves a change, their -i and -F are restored from here afterward.
 	Personal []string `json:"personal,omitempty"`
 }
 
@@ -47,7 +51,8 @@ func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err err
 	return machines, err
 }
 
-// sharedMachines returns the applied entries by ID. The caller must not change them.
+// sharedMachines returns the team's entries by machine ID, as applyMachines last stored them. The caller must not
+// modify the map.
 func (s Entries) sharedMachines() (map[string]sharedMachine, error) {
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
@@ -122,7 +127,7 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 	for id, was := range a.before {
 		_, stays := a.after[id]
 		if !stays && slices.Equal(links[id].Destination(), was.Imported) {
-			delete(links, id) // its signer has left, or the person has left the team
+			delete(links, id) // its signer has left, or the user has left the team
 		}
 	}
 }
@@ -151,7 +156,7 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	if len(a.choice.SSHArgs) > 0 {
 		personal = a.choice.SSHArgs
 	}
-	kept, _ := sshconfig.FlagsOf(personal) // fleet has written them
+	kept, _ := sshconfig.FlagsOf(personal) // fleet wrote these flags, so they parse
 	flags.ConfigFile = kept.ConfigFile
 	flags.Identities = kept.Identities
 	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
@@ -163,12 +168,14 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	return link.Destination()
 }
 
-// allows reports whether a link needs no confirmation, or has the person's.
+// allows reports whether fleet may use a team link: either it needs no approval, or the user approved it.
 func (choice TeamChoice) allows(l *teamdir.Link) bool {
 	return l.Choices() == "" || slices.Contains(choice.Allowed, l.Choices())
 }
 
-// applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.
+// applyAddress updates this workstation's own record of a machine's name and encryption key when the team's entry
+// changes, because the local record takes precedence. If there is no local record, Machines.Address falls back to the
+// entry, so there is nothing to do.
 func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool) error {
 	path := s.plane.file(addressDir, m.ID)
 	if unsaved || !Exists(path) {
@@ -194,7 +201,8 @@ func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool
 	return s.plane.Machines().writeAddress(m.ID, changed)
 }
 
-// applyKey keeps a local key from hiding a change of the team's. MachineKey reads the team's by itself.
+// applyKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that
+// Machines.Key falls back to the team's key.
 func (s Entries) applyKey(m teamdir.Machine, was sharedMachine) error {
 	path := s.plane.file(keyDir, m.ID)
 	if (m.Key == was.Key && !m.Deleted) || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {

@@ -14,20 +14,21 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Changes has the local changes that the team's directory lacks.
+// Changes is the queue of local changes that have not been saved to the team's directory yet.
 type Changes struct{ plane *Plane }
 
-// Changes returns that part of the plane's state.
+// Changes returns the queue of pending team changes for this plane.
 func (p *Plane) Changes() Changes { return Changes{p} }
 
-// TeamChange is a local change that the team's directory does not have yet. Saving it needs a signature, which can
-// fail. A command therefore notes the change first, and fleet team save removes the note after it has written the entry.
+// TeamChange is a local change that is not in the team's directory yet. Saving it requires the user's signature, which
+// can fail. So a command first queues ("notes") the change, and team.Save removes it from the queue once it is signed
+// and written.
 type TeamChange struct {
 	Kind    string            `json:"kind"`
 	Subject string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
 	Name    string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
 	On      bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
-	Value   string            `json:"value,omitempty"`   // for ChangeLabel; the address, for ChangeJoin
+	Value   string            `json:"value,omitempty"`   // for ChangeLabel; the one-time encryption key, for ChangeJoin
 	Key     machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
 }
 
@@ -55,7 +56,7 @@ func (c TeamChange) file() string {
 	return c.Kind + "-" + hex.EncodeToString(sum[:16])
 }
 
-// Note notes changes. It does nothing if the plane has no team.
+// Note queues changes to be saved to the team's directory. It does nothing if the plane has no team.
 func (s Changes) Note(changes ...TeamChange) error {
 	if len(changes) == 0 || !Exists(s.plane.file(teamChoiceFile)) {
 		return nil
@@ -75,7 +76,8 @@ func (s Changes) Note(changes ...TeamChange) error {
 	return nil
 }
 
-// noteForChainedTeam notes changes that only a team with a chain of lists can hold.
+// noteForChainedTeam is like Note, but does nothing unless the team's member lists form a chain. The older format
+// cannot store these kinds of change.
 func (s Changes) noteForChainedTeam(changes ...TeamChange) error {
 	if !Exists(s.plane.file(teamChainedFile)) {
 		return nil
@@ -91,7 +93,7 @@ func (s Changes) noteMachines(kind string, ids []string) error {
 	return s.Note(changes...)
 }
 
-// All returns the noted changes, sorted by kind.
+// All returns the queued changes, sorted by kind.
 func (s Changes) All() ([]TeamChange, error) {
 	entries, err := os.ReadDir(s.plane.file(teamPendingDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -113,12 +115,12 @@ func (s Changes) All() ([]TeamChange, error) {
 	return changes, nil
 }
 
-// Has reports whether a change is noted.
+// Has reports whether a change of the same kind is queued for the same subject.
 func (s Changes) Has(change TeamChange) bool {
 	return Exists(s.plane.file(teamPendingDir, change.file()))
 }
 
-// Drop removes notes, because the changes are saved or are not meant for the team.
+// Drop removes changes from the queue, after they were saved or if they are not meant for the team.
 func (s Changes) Drop(changes ...TeamChange) error {
 	for _, change := range changes {
 		err := os.Remove(s.plane.file(teamPendingDir, change.file()))
@@ -129,7 +131,8 @@ func (s Changes) Drop(changes ...TeamChange) error {
 	return nil
 }
 
-// Unshared returns the changes that would give the team the links, addresses and keys that only this computer has.
+// Unshared returns the changes that would share the links, encryption keys and signing keys that only this workstation
+// has.
 func (s Changes) Unshared() ([]TeamChange, error) {
 	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
@@ -158,7 +161,7 @@ func (s Changes) Unshared() ([]TeamChange, error) {
 	return changes, nil
 }
 
-// NoteName notes for the team that a person has given a machine this name, or has confirmed it.
+// NoteName queues a machine's name for the team, after the user has set or confirmed it.
 func (s Changes) NoteName(machine, name string) error {
 	return s.Note(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
 }

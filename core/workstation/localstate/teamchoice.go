@@ -16,10 +16,10 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Membership has the person's choice of a team, and how this computer follows it.
+// Membership stores which team the user has selected for a plane, and applies that team's entries to the local state.
 type Membership struct{ plane *Plane }
 
-// Membership returns that part of the plane's state.
+// Membership returns the team membership that is stored for this plane.
 func (p *Plane) Membership() Membership { return Membership{p} }
 
 // A plane's files that concern its team.
@@ -27,21 +27,23 @@ const (
 	teamChoiceFile = "team.json"
 	teamSharedFile = "team-machines.json"
 	teamPendingDir = "team-pending"
-	// teamChainedFile exists if the team has a chain of lists. The mux needs to know that, and reads no team.
+	// teamChainedFile exists if the team's member lists form a chain. It lets the mux find that out without loading the
+	// team.
 	teamChainedFile = "team-chained"
 )
 
-// TeamChoice is what a person has decided about the team of a plane.
+// TeamChoice holds the user's local settings for a plane's team: where its directory is, and how to use its links.
 type TeamChoice struct {
 	Team string `json:"team,omitempty"` // the team's ID
-	Dir  string `json:"dir,omitempty"`  // empty if only --team has named the directory
-	// SSHArgs are the person's own -i and -F for the team's links.
+	Dir  string `json:"dir,omitempty"`  // empty if the directory was only given with --team
+	// SSHArgs are the user's own -i and -F for the team's links.
 	SSHArgs []string `json:"ssh_args,omitempty"`
-	// Allowed has the values of teamdir.Link.Choices that the person has confirmed.
+	// Allowed holds the link commands and unusual directories that the user approved, as teamdir.Link.Choices describes
+	// them.
 	Allowed []string `json:"allowed,omitempty"`
-	// Unconfirmed has the IDs of the machines whose link runs a program that is not allowed.
+	// Unconfirmed holds the IDs of the machines whose team link is waiting for the user's approval.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
-	// Applied is the teamdir.View.Revision that the plane's links and addresses reflect.
+	// Applied is the teamdir.View.Revision that Apply last copied into the local links and keys.
 	Applied string `json:"applied,omitempty"`
 }
 
@@ -49,7 +51,7 @@ type TeamChoice struct {
 type planeTeam struct {
 	view    *teamdir.View          // nil if the command uses no team
 	changed *atomic.Pointer[Plane] // see Shared; nil outside a command
-	state   string                 // the directory with what this computer has accepted of the team
+	state   string                 // the directory with what this workstation has accepted of the team
 
 	mu      sync.Mutex
 	shared  map[string]sharedMachine // nil until it has been read
@@ -57,19 +59,20 @@ type planeTeam struct {
 	inForce *teamlist.InForce        // likewise
 }
 
-// Choice returns the person's decisions. They are empty if the plane has no team.
+// Choice returns the user's settings for the team. They are empty if the plane has no team.
 func (s Membership) Choice() (choice TeamChoice, err error) {
 	err = durable.ReadJSON(s.plane.file(teamChoiceFile), &choice)
 	return choice, err
 }
 
-// AwaitsConfirmation reports whether the team's link of a machine runs a program that the person has not confirmed.
+// AwaitsConfirmation reports whether the team's link to a machine is unused because the user has not approved it yet.
 func (s Membership) AwaitsConfirmation(machine string) bool {
 	choice, _ := s.Choice() // the answer only improves a hint
 	return slices.Contains(choice.Unconfirmed, machine)
 }
 
-// ChangeChoice changes the person's decisions. The next Apply applies the team's machines again.
+// ChangeChoice edits the user's settings for the team. The settings affect links, so it also makes the next Apply
+// rebuild them.
 func (s Membership) ChangeChoice(ctx context.Context, change func(*TeamChoice)) error {
 	var choice TeamChoice
 	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
@@ -79,7 +82,7 @@ func (s Membership) ChangeChoice(ctx context.Context, change func(*TeamChoice)) 
 	})
 }
 
-// Apply makes v the plane's team, and brings the links and addresses up to date with it.
+// Apply makes v the plane's team, and updates the local links and keys from its entries.
 func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	s.plane.team.view = v
 	teams, err := d.stateFile(TeamsDir)
@@ -114,7 +117,7 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	})
 }
 
-// noteForm keeps teamChainedFile true.
+// noteForm creates or removes teamChainedFile to match the team's format.
 func (s Membership) noteForm(v *teamdir.View) error {
 	switch file := s.plane.file(teamChainedFile); {
 	case v.Mode().HasChain() == Exists(file):
@@ -126,7 +129,8 @@ func (s Membership) noteForm(v *teamdir.View) error {
 	}
 }
 
-// Forget removes the links and addresses that came from the team, and the person's decisions.
+// Forget leaves the team on this workstation. It removes the links and keys that came from the team, the pending
+// changes, and the user's settings for it.
 func (s Membership) Forget(ctx context.Context) error {
 	if err := rmtree.Remove(s.plane.file(teamPendingDir)); err != nil {
 		return err
@@ -141,8 +145,9 @@ func (s Membership) removeTeamFiles() error {
 	return errors.Join(durable.Remove(s.plane.file(teamChainedFile)), durable.Remove(s.plane.file(teamSharedFile)), durable.Remove(s.plane.file(teamChoiceFile)))
 }
 
-// ForgetKeepingMachines is like Forget, but makes the team's links, addresses and signing keys this computer's
-// own. Their labels stay noted, so that the next team signs them. The team's files go last, so it can be repeated.
+// ForgetKeepingMachines is like Forget, but keeps the team's links, encryption keys and signing keys as local records.
+// It queues the machines' labels, so that the next team signs them. It removes the team's files last, so an interrupted
+// call is safe to repeat.
 func (s Membership) ForgetKeepingMachines() error {
 	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
@@ -156,7 +161,8 @@ func (s Membership) ForgetKeepingMachines() error {
 	return s.removeTeamFiles()
 }
 
-// ReturnToMachines applies earlier entries of the team, for ForgetKeepingMachines.
+// ReturnToMachines resets the local links and keys to an earlier version of the team's entries. Call it before
+// ForgetKeepingMachines to keep the machines as they were before a key was stolen.
 func (s Membership) ReturnToMachines(ctx context.Context, machines []teamdir.Machine) error {
 	var choice TeamChoice
 	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
@@ -165,7 +171,8 @@ func (s Membership) ReturnToMachines(ctx context.Context, machines []teamdir.Mac
 	})
 }
 
-// keepMachine skips an unused admission, because the former team's members may have its file.
+// keepMachine copies one team entry into the local records. It skips a machine that was admitted but has not joined,
+// because members of the old team may still have its admission file.
 func (s Membership) keepMachine(id string, m sharedMachine) error {
 	address, err := s.plane.Machines().Address(id)
 	if err != nil || (address.Value == "" && m.Link == nil) {
@@ -211,7 +218,8 @@ func (s Membership) copyTeam(from *Plane) error {
 	return s.plane.Changes().Note(changes...)
 }
 
-// OrPull puts PullStep before the hint of an error, if the plane has a team that git brings to this computer.
+// OrPull adds the hint to run git pull before an error's other hints, if this workstation gets the team's directory
+// through git.
 func (s Membership) OrPull(f *fault.Error) *fault.Error {
 	if s.plane.Team() == nil || s.FollowsDepot() {
 		return f
@@ -219,7 +227,7 @@ func (s Membership) OrPull(f *fault.Error) *fault.Error {
 	return f.WithSteps(PullStep).AddSteps(f.Steps()...)
 }
 
-// FollowsDepot reports whether this computer gets its team's directory from the depot.
+// FollowsDepot reports whether this workstation gets its team's directory from the depot.
 func (s Membership) FollowsDepot() bool {
 	return s.plane.Team().Mode().InDepot() && Exists(filepath.Join(s.plane.team.state, TeamLedgerFile))
 }

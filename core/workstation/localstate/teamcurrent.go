@@ -20,8 +20,9 @@ import (
 // PullStep is phrase.PullHint as a step.
 var PullStep = remedy.Fix(phrase.PullHint)
 
-// CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later
-// list than the depot has brought. The caller must then sign no version, and no colleague's work.
+// CheckNotWithheld returns an error if the depot seems to be withholding a member list, because one of the team's
+// machines reports a newer list than this workstation received. The missing list may remove a member, so the caller
+// must then not sign a release version or a colleague's work. It does nothing for a team that uses git.
 func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
 	if !s.plane.Membership().FollowsDepot() {
 		return nil
@@ -29,9 +30,11 @@ func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client)
 	return s.CheckLatestOfTeam(ctx, client, nil)
 }
 
-// CheckLatest returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
-// That list may have removed somebody who has the team's key, so the caller must seal nothing for the team (R46). It skips
-// a party that is unreachable. d can be nil.
+// CheckLatest returns an error if the built-in depot or one of the machines has a member list that this workstation is
+// missing. That list may have removed someone who knows the team's current key, so the caller must then not encrypt
+// anything for the team (R46).
+//
+// If the depot or the plane is unreachable, that part of the check is skipped. d can be nil.
 func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
 	inForce, err := s.InForce()
 	if inForce == nil {
@@ -59,7 +62,8 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 	return ctx.Err()
 }
 
-// HasUnknown reports whether a machine of the team has confirmed a list that this computer lacks, whatever its number.
+// HasUnknown reports whether one of the team's machines has signed a report naming a member list that this workstation
+// does not have. That list may be newer, or on another branch.
 func (s Lists) HasUnknown(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
 	onMachine := report.Team
@@ -86,7 +90,8 @@ func (s Lists) CheckLatestOfTeam(ctx context.Context, client *planeclient.Client
 	return s.CheckLatest(ctx, client, d, slices.Sorted(maps.Keys(shared)))
 }
 
-// hasSignedList reports whether a report is proven to be the machine's. Without a known key, the plane could have made it.
+// hasSignedList reports whether the report carries a valid signature from the machine. It is false if the machine's
+// signing key is unknown, because the plane could then have forged the report.
 func (s Lists) hasSignedList(machine string, report wire.MachineSigners) bool {
 	key, err := s.plane.Machines().Key(machine)
 	return err == nil && key != "" && s.Confirmed(machine, report) != nil

@@ -14,16 +14,17 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Files in the state of a team whose directory the depot keeps.
+// Files in a team's state directory that are used when the depot, rather than git, distributes the team's files.
 const (
 	TeamLedgerFile     = "depot-ledger.json" // see teamdir.Mirror
 	TeamOutboxDir      = "depot-outbox"
 	teamPassFile       = "depot-pass"
 	teamInvitationFile = "invitation-key"
-	teamCopyDir        = "directory" // on a computer that has joined without a checkout
+	teamCopyDir        = "directory" // on a workstation that has joined without a checkout
 )
 
-// TeamCopy returns the directory in which this computer has a team's files, or else a new one in its state.
+// TeamCopy returns the path of this workstation's copy of a team's directory. If it has none yet, TeamCopy returns a
+// path for one inside the state directory.
 func (d Dirs) TeamCopy(team string) (string, error) {
 	state, err := d.TeamState(team)
 	if err != nil {
@@ -36,7 +37,8 @@ func (d Dirs) TeamCopy(team string) (string, error) {
 	return filepath.Join(state, teamCopyDir), nil
 }
 
-// InvitationKey returns the key of the job's invitation, or the one that KeepInvitationKey has stored, or nil.
+// InvitationKey returns the age key from the running job's invitation, or else the key that KeepInvitationKey stored,
+// or nil.
 func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
 	if d.Job != nil {
 		return KeyOfInvitation(*d.Job)
@@ -62,7 +64,8 @@ func KeyOfInvitation(invited invitation.Invitation) (*depot.Key, error) {
 	return key, nil
 }
 
-// KeepInvitationKey stores the key with which this computer opens its envelopes. An empty key removes it.
+// KeepInvitationKey stores an invitation's age key, which decrypts the keys that the depot holds for that invitation.
+// An empty key removes the stored one.
 func (d Dirs) KeepInvitationKey(team string, key secret.Text) error {
 	state, err := d.TeamState(team)
 	if err != nil {
@@ -75,7 +78,8 @@ func (d Dirs) KeepInvitationKey(team string, key secret.Text) error {
 	return durable.WriteFile(file, []byte(key.Reveal()), 0o600)
 }
 
-// TeamPass returns this computer's pass for a team. The file of a job's pass names its invitation: see hasEarlierState.
+// TeamPass returns this workstation's pass for reading a team's data from the depot. For a job, the file name includes
+// a digest of its invitation, which hasEarlierState relies on.
 func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (*depot.Pass, error) {
 	state, err := d.TeamState(team)
 	if err != nil {
@@ -85,7 +89,7 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	if d.Job != nil {
 		file += "-" + d.Job.Key.Digest().Hex()
 	}
-	token, _ := ReadSecret(file) // the depot asks for a new one
+	token, _ := ReadSecret(file) // on an error, the client requests a new pass
 	if bytes.ContainsFunc(token, unicode.IsControl) {
 		token = nil
 	}
@@ -93,7 +97,7 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	return &depot.Pass{Team: team, Token: secret.Of(string(token)), Sign: sign, Keep: keep}, nil
 }
 
-// addTeam gives a connection the keys and the pass that this computer has for a team.
+// addTeam loads the team's private keys and this workstation's pass into d.
 func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte) ([]byte, error)) error {
 	teamKeys, err := dirs.TeamKeys(v)
 	if err != nil {
@@ -104,7 +108,7 @@ func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte
 		return err
 	}
 	d.Key = d.Key.With(teamKeys)
-	if invited != nil && !slices.Contains(v.Readers(), d.Key.Reader()) { // a job's next container has no other key
+	if invited != nil && !slices.Contains(v.Readers(), d.Key.Reader()) { // prefer the invitation's key, the only one that the job's next container will still have
 		d.Key = invited.With([]*depot.Key{d.Key})
 	}
 	d.KeyAdvice = dirs.TeamKeyAdvice(v)

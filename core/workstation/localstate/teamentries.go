@@ -8,19 +8,20 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
-// Entries has the team's signed entries about machines.
+// Entries gives access to the team's signed entries for machines.
 type Entries struct{ plane *Plane }
 
-// Entries returns that part of the plane's state.
+// Entries returns the team entries that are stored for this plane.
 func (p *Plane) Entries() Entries { return Entries{p} }
 
-// TeamEntry is what the team's members have signed about a machine's name and labels. Nobody may change the labels.
+// TeamEntry holds a machine's name and labels as the team's members signed them. The Labels map is shared, and must not
+// be modified.
 type TeamEntry struct {
 	ID, Name string
 	Labels   map[string]string
 }
 
-// All returns the machines of the team, in no sequence.
+// All returns the team's machines in no particular order.
 func (s Entries) All() ([]TeamEntry, error) {
 	shared, err := s.sharedMachines()
 	entries := make([]TeamEntry, 0, len(shared))
@@ -40,10 +41,11 @@ func (s Entries) Get(machine string) (TeamEntry, error) {
 	return TeamEntry{machine, m.Name, m.Labels}, err
 }
 
-// HasOwnName reports whether the machine has chosen its name, and no person has confirmed it.
+// HasOwnName reports whether the machine chose its own name, and no user has confirmed it yet.
 func (e TeamEntry) HasOwnName() bool { return e.Labels[naming.UnconfirmedLabel] == naming.OwnName }
 
-// GivenLabels returns the labels that people have set, and that the plane should have too.
+// GivenLabels returns the labels that should also be at the plane. It omits the label that marks a self-chosen name as
+// unconfirmed, which exists only in the team's entry.
 func (e TeamEntry) GivenLabels() map[string]string {
 	if !e.HasOwnName() {
 		return e.Labels
@@ -56,7 +58,7 @@ func (e TeamEntry) GivenLabels() map[string]string {
 // CodeNameTaken means that another machine has the name.
 const CodeNameTaken = "name_taken"
 
-// CheckNameIsFree returns an error if the team has another machine with this name. It skips a machine that this computer
+// CheckNameIsFree returns an error if the team has another machine with this name. It skips a machine that this workstation
 // is renaming or deleting.
 func (s Entries) CheckNameIsFree(machine, name string) error {
 	shared, err := s.sharedMachines()

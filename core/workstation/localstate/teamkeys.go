@@ -16,7 +16,7 @@ import (
 
 const maxKeysFile = 1 << 20 // bytes
 
-// TeamKeys returns a team's present and earlier private keys that this computer has. v can be nil.
+// TeamKeys returns the team's current and previous private age keys, as far as this workstation has them. v can be nil.
 func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	if !v.Mode().HasChain() {
 		return nil, nil
@@ -31,14 +31,15 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 	for line := range strings.FieldsSeq(string(text)) {
-		if private, err := depot.ParseKey(secret.Of(line)); err == nil { // the directory has a damaged one again
+		if private, err := depot.ParseKey(secret.Of(line)); err == nil { // skip a damaged key; KeepTeamKeys recovers it from the directory
 			teamKeys = append(teamKeys, private)
 		}
 	}
 	return teamKeys, nil
 }
 
-// KeepTeamKeys stores the private keys that a directory has for this computer. The caller holds the lock of the team's state.
+// KeepTeamKeys decrypts and stores any new team keys that the directory holds for this workstation. The caller holds
+// the lock on the team's state.
 func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
 	known, err := d.TeamKeys(&a.View)
 	if err != nil {
@@ -63,10 +64,10 @@ func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
 	return durable.WriteFile(filepath.Join(state, teamKeysFile), text, 0o600)
 }
 
-// TeamKeyAdvice says how this computer gets the team's present private key. It is empty if the computer has it,
-// or if the team has no key.
+// TeamKeyAdvice tells the user how to obtain the team's current private key. It returns "" if this workstation has the
+// key, or if the team has none.
 func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
-	teamKeys, _ := d.TeamKeys(v) // a computer that cannot read them lacks them
+	teamKeys, _ := d.TeamKeys(v) // treat unreadable keys as missing
 	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
 		return ""
 	}
@@ -90,7 +91,7 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 		holders = []string{v.SignerName(v.ListSigner)}
 	}
 	save := "fleet team save"
-	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // its file is spoiled
+	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // the directory has a key file for this workstation, but it is damaged
 		save += " --all"
 	}
 	return fmt.Sprintf("this workstation does not have the team's key, which decrypts releases, images and earlier output; push, then ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)

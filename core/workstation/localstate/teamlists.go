@@ -12,23 +12,27 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Lists has the team's lists of members, and compares them with those of machines and the depot.
+// Lists gives access to the team's member lists, and compares them with those that machines and the depot have.
 type Lists struct{ plane *Plane }
 
-// Lists returns that part of the plane's state.
+// Lists returns the member lists that are stored for this plane's team.
 func (p *Plane) Lists() Lists { return Lists{p} }
 
 // Files in the state of a team with a chain.
 const (
-	TeamGivenFile = "chain-given" // the teamlist.Update that this computer gives to machines and to the depot
+	TeamGivenFile = "chain-given" // the teamlist.Update that this workstation gives to machines and to the depot
 	teamKeysFile  = "chain-keys"  // the team's private keys, one on each line
 )
 
-// maxGiven leaves a team at teamlist.MaxTeamBytes room for the removal of all its keys.
+// maxGiven limits the size of TeamGivenFile. It is large enough that a team at teamlist.MaxTeamBytes can still add the
+// lists that remove all its keys.
 const maxGiven = 256 << 20 // bytes
 
-// InForce returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
-// have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
+// InForce returns the member lists and added keys that this workstation sends to machines and the depot. It returns nil
+// if the plane has no team with a chain, and an error if it is unclear which list is current.
+//
+// The result can be older than Team().List: if the newest list only granted rights and was reverted in git, it is not
+// sent.
 func (s Lists) InForce() (*teamlist.InForce, error) {
 	v := s.plane.Team()
 	if !v.Mode().HasChain() {
@@ -53,7 +57,8 @@ func (s Lists) InForce() (*teamlist.InForce, error) {
 	return s.plane.team.inForce, nil
 }
 
-// Deliverable is InForce without the additions that still wait for the team's depot. Machines get only these lists.
+// Deliverable is like InForce, but omits new grants that have not been uploaded to the depot yet (see
+// teamdir.Outbox.Deliverable). Use it for anything that is sent to machines.
 func (s Lists) Deliverable() (*teamlist.InForce, error) {
 	inForce, err := s.InForce()
 	if err != nil || !s.plane.Team().Mode().InDepot() {
@@ -62,7 +67,8 @@ func (s Lists) Deliverable() (*teamlist.InForce, error) {
 	return teamdir.Outbox(filepath.Join(s.plane.team.state, TeamOutboxDir)).Deliverable(inForce), nil
 }
 
-// ForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
+// ForMachines returns the complete member list for a machine or depot that may not have any yet. It returns nil if the
+// plane has no team.
 func (s Lists) ForMachines() (*signerfile.TeamList, error) {
 	inForce, err := s.Deliverable()
 	if err != nil || s.plane.Team() == nil {
@@ -71,7 +77,8 @@ func (s Lists) ForMachines() (*signerfile.TeamList, error) {
 	return new(s.Flatten(inForce)), nil
 }
 
-// Flatten returns a result of InForce or Deliverable in the form that ForMachines has. The plane must have a team.
+// Flatten converts the result of InForce or Deliverable to the form that is sent to machines. The plane must have a
+// team.
 func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
 	v := s.plane.Team()
 	if inForce == nil {
@@ -82,7 +89,8 @@ func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
 	return list
 }
 
-// TeamUndecided returns the error for a checkout that lacks the accepted list, or has a fork. It says how to go on.
+// TeamUndecided returns the error, with hints, for a team directory whose member list has forked, or that is missing
+// the list that this workstation accepted.
 func TeamUndecided(v *teamdir.View) error {
 	if !v.Behind {
 		return fault.New(fault.Refused, "team_forked", "the member list in %s has forked", v.Dir).

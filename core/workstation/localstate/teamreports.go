@@ -5,8 +5,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Confirmed returns the part of a report that names the team's list, or nil if there is none, or if the machine has
-// not signed it (R49). Until this computer knows the machine's key, it has only the plane's word.
+// Confirmed returns the part of a machine's report that says which member list it has. It returns nil if that part is
+// missing or its signature is invalid (R49). If this workstation does not know the machine's signing key yet, it
+// returns the part unverified.
 func (s Lists) Confirmed(machine string, report wire.MachineSigners) *wire.TeamReport {
 	if report.Team == nil {
 		return nil

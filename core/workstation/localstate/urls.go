@@ -9,16 +9,16 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// URLs lists the plane URLs that the person has typed or signed on this computer. fleet cannot rely on the
+// URLs lists the plane URLs that the user has typed or signed on this workstation. fleet cannot rely on the
 // plane's own list, because a compromised plane could claim another plane's URLs. The data has its own file,
 // urls.json, because older versions of fleet reject unknown fields in plane.json.
 type URLs struct {
 	Known []string `json:"known"`
-	// To is the target of the person's most recent URL rotation, or "" if there was none.
+	// To is the target of the user's most recent URL rotation, or "" if there was none.
 	To string `json:"to,omitempty"`
 }
 
-// URLs returns every URL that the person has typed, signed or logged in to for this plane, including p.URL().
+// URLs returns every URL that the user has typed, signed or logged in to for this plane, including p.URL().
 func (p *Plane) URLs() (URLs, error) {
 	var u URLs
 	err := durable.ReadJSON(p.file("urls.json"), &u)
@@ -49,7 +49,7 @@ func (p *Plane) otherLogins() (all []*Plane) {
 	return all
 }
 
-// KeepURLs records plane URLs that the person has typed or signed. If "to" is not empty, it is also recorded
+// KeepURLs records plane URLs that the user has typed or signed. If "to" is not empty, it is also recorded
 // as the target of the current URL rotation.
 func (p *Plane) KeepURLs(ctx context.Context, to string, known ...string) error {
 	var u URLs

@@ -1,10 +1,12 @@
 // Package staleimages finds the disk images and unused admissions that a rotation makes outdated.
 //
-// The invariant: such a file has the plane's URL and root of the day on which it was made, and without a join token also
-// the gate token of that day. It is outdated once one of these has been replaced. The plane knows the admissions, and the
-// images with a join token. Only the team knows the other images, so a computer without the team misses them.
+// An image or admission contains the plane's URL and root certificate from the time when it was created. It also
+// contains the gate token, unless it has a join token instead. It becomes outdated when any of those is rotated.
 //
-// The package changes nothing, and knows no command line.
+// The plane knows about admissions, and about images with a join token. Other images are recorded only in the team's
+// directory, so a workstation without the team does not find them.
+//
+// This package only reads, and does not depend on the command line.
 package staleimages
 
 import (
@@ -82,7 +84,7 @@ func images(recorded []team.Image, tokens []wire.ImageToken) []file {
 		case image.Retired:
 			delete(byKey, key)
 		case !byKey[key].joinToken:
-			byKey[key] = file{name: image.Name, made: image.Made.Add(time.Second)} // the record drops the fraction of a second
+			byKey[key] = file{name: image.Name, made: image.Made.Add(time.Second)} // round up, because Made is truncated to seconds
 		}
 	}
 	return slices.Collect(maps.Values(byKey))
@@ -97,12 +99,14 @@ func (files Files) isOutdated(f file) bool {
 	return false
 }
 
-// EndedBy returns the files that are up to date, and that a rotation of this kind of material makes outdated.
+// EndedBy returns the files that work now, but would become outdated by rotating this kind of shared setting, such as
+// wire.MaterialGate.
 func (files Files) EndedBy(kind string) Names {
 	return files.names(func(f file) bool { return f.dependsOn(kind) && !files.isOutdated(f) })
 }
 
-// Outdated returns the files that somebody has to write again. An image does not count once it has a successor with its name.
+// Outdated returns the files that a rotation has made outdated, and that must be created again. It omits an image that
+// has already been rebuilt under the same name.
 func (files Files) Outdated() Names {
 	outdated := files.names(files.isOutdated)
 	current := files.names(func(f file) bool { return !files.isOutdated(f) })

@@ -14,10 +14,11 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// groupsFile is in the state directory. It maps the id of each host that does not have the usual password to its group.
+// groupsFile, in the state directory, records which hosts share a sudo password. It maps Host.id to a group, and omits
+// hosts that use the default password. It contains no passwords.
 const groupsFile = "sudo-groups.json"
 
-// group is a random name for the logins that share a password. The usual password has the empty name.
+// group is a random name for a set of logins that share a password. The default group has the empty name.
 type group string
 
 // password is what a command knows about the password of a group.
@@ -25,19 +26,21 @@ type password struct {
 	group   group
 	untried []byte // as typed
 	text    []byte // set once a host has accepted it
-	failure error  // why no further host of the group is tried
+	failure error  // if set, the group's other hosts fail with this error without trying
 }
 
 func (r Request) try(text []byte) error {
 	return r.Try(&wire.SudoPassword{Text: slices.Clone(text), HostKey: r.Host.Key})
 }
 
-// id has the key too, because hosts behind different jump hosts can have the same address.
+// id identifies a host in groupsFile. It includes the host key, because different hosts behind different jump hosts can
+// have the same network address.
 func (h Host) id() string { return h.Login + " " + h.Key }
 
 func isWrong(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
 
-// send gives the host the password of its group. The caller holds k.mu, as for all methods in this file.
+// send tries the password of the host's group, asking the user for it if needed. Like all Keeper methods in this file,
+// it requires the caller to hold k.mu.
 func (k *Keeper) send(ctx context.Context, r Request) error {
 	p, err := k.passwordOf(r.Host)
 	switch {
@@ -57,7 +60,8 @@ func (k *Keeper) send(ctx context.Context, r Request) error {
 	return err
 }
 
-// sendFirst asks for the password of a group, and tries it at one host.
+// sendFirst asks the user for a group's password, and tries it on this host. If the host rejects it, no other host in
+// the group gets it, so that one typo does not cause a failed attempt on every host.
 func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err error) {
 	if p.untried == nil {
 		if p.untried, err = k.askPassword(ctx, r.Host, "", nil); err != nil {
@@ -66,13 +70,14 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	}
 	for _, other := range k.passwords {
 		if other.failure != nil && bytes.Equal(other.untried, p.untried) && k.accepted(p.untried) == nil {
-			return other.failure // an outdated password from askpass must not fail once for each group
+			return other.failure // askpass repeated a password that another group already rejected
 		}
 	}
 	err = r.try(p.untried)
 	if isWrong(err) {
 		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
-		// If it was only a typing error, the groups merge again below.
+		// Assume that this host has a different password, and move it to a new group. If it was only a typo, a later
+		// command merges the groups again (see below).
 		return cmp.Or(k.setGroup(ctx, r.Host, group(rand.Text())), err)
 	}
 	if err != nil {
@@ -83,7 +88,8 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	if same == nil {
 		return nil
 	}
-	// The person has given both groups the same password again. The smaller name stays, so the usual group always does.
+	// Two groups turn out to have the same password, so merge them. Keep the smaller name, so that the default group
+	// (the empty name) always survives.
 	return k.changeGroups(ctx, func(groups map[string]group) {
 		for id, g := range groups {
 			if g == max(same.group, p.group) {
@@ -93,7 +99,8 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	})
 }
 
-// sendOther makes the second and last attempt at a host that has refused a password which other hosts accept.
+// sendOther handles a host that rejected a password that other hosts accept. It moves the host to its own group, and
+// asks the user for a different password. This is the host's last attempt.
 func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, refusal error) (err error) {
 	own := &password{group: group(rand.Text()), failure: refusal}
 	k.passwords[own.group] = own
@@ -108,7 +115,7 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	if err != nil {
 		return err
 	}
-	if bytes.Equal(text, refused.text) { // an askpass program can have only one answer
+	if bytes.Equal(text, refused.text) { // askpass may return the same password every time
 		return refusal
 	}
 	if err := r.try(text); err != nil {
@@ -124,7 +131,7 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	return nil
 }
 
-// askPassword returns "preset" for an empty line.
+// askPassword prompts for a host's password. If the user just presses Enter, it returns "preset".
 func (k *Keeper) askPassword(ctx context.Context, host Host, remark string, preset []byte) (text []byte, _ error) {
 	if IsQuiet(ctx) {
 		return nil, ErrNobody
@@ -177,7 +184,8 @@ func (k *Keeper) setGroup(ctx context.Context, host Host, g group) error {
 	return k.changeGroups(ctx, func(groups map[string]group) { groups[host.id()] = g })
 }
 
-// changeGroups also works after Ctrl-C, so that the next command does not repeat a refused password.
+// changeGroups updates groupsFile. It ignores cancellation, so that even after Ctrl-C the next command does not retry a
+// rejected password.
 func (k *Keeper) changeGroups(ctx context.Context, change func(map[string]group)) error {
 	state, err := k.Dirs.State()
 	if err != nil {

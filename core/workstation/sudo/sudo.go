@@ -1,15 +1,15 @@
-// Package sudo decides which hosts get a person's sudo password, and asks for it.
+// Package sudo prompts for the user's sudo password, and decides which hosts may receive it.
 //
 // # Invariants
 //
-//   - A command asks for each password once, only after sudo has asked for it, and keeps it only in memory.
-//   - A host learns the password, so it gets it only if this person has confirmed its login and its host key for that. The
-//     confirmations are in a file of this computer. Nothing that a colleague writes adds to them.
-//   - Until a host has accepted the password, only one host tries it at a time. If that host refuses it, no other host gets it.
-//   - A host that refuses a password which others accept gets one more attempt, with another password. This computer
-//     remembers which hosts share a password, so later commands cause no refusal there.
+//   - A command prompts for each password once, only when sudo requires it, and keeps it only in memory.
+//   - A host that receives the password could steal it. So the user must first approve that login and host key. Approvals
+//     are stored only on this workstation, so a colleague cannot add one through the team's directory.
+//   - A new password is tried on one host first. If that host rejects it, no other host gets it.
+//   - If a host rejects a password that other hosts accept, the user gets one more attempt with a different password. This
+//     workstation remembers which hosts share a password, so that later commands do not fail there again.
 //
-// The package must not know how a connection is made.
+// This package must not know how connections are made.
 package sudo
 
 import (
@@ -29,20 +29,21 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// confirmedFile is in the state directory, and has a list of Host.
+// confirmedFile, in the state directory, lists the hosts that the user has approved to receive the sudo password.
 const confirmedFile = "sudo-hosts.json"
 
 // Host is a recipient of the password.
 type Host struct {
 	Login string `json:"login"` // USER@HOST:PORT, as the SSH configuration resolves it
-	// Key is the fingerprint of the host key. It is empty for a host whose key this command has yet to pin.
+	// Key is the fingerprint of the host key. It is empty if the host is new and this command has not pinned its key
+	// yet.
 	Key string `json:"key"`
 }
 
-// Person answers questions. Both methods return ErrNobody if nobody can be asked.
+// Person prompts the user. Both methods return ErrNobody if prompting is impossible.
 type Person interface {
 	Confirm(ctx context.Context, question string) (bool, error)
-	// Password returns nil if the person has cancelled, and an empty slice for an empty line.
+	// Password returns nil if the user has cancelled, and an empty slice for an empty line.
 	Password(ctx context.Context, prompt string) ([]byte, error)
 }
 
@@ -53,36 +54,38 @@ var ErrNobody = errors.New("cannot prompt for input")
 type Keeper struct {
 	Person Person
 	Dirs   localstate.Dirs
-	// ConfirmsAll is the answer to the question about hosts, if the command line gives it. Set it before the first use.
+	// ConfirmsAll approves all hosts without prompting, because the user did so on the command line. Set it before the
+	// first use.
 	ConfirmsAll bool
 
 	mu        sync.Mutex    // held during a question, and while an unproven password is tried
-	answers   map[Host]bool // of this command
+	answers   map[Host]bool // the user's answers during this command
 	passwords map[group]*password
-	// lastOther is the password of the last host that has needed another one.
+	// lastOther is the password of the most recent host that rejected its group's password. sendOther offers it as the
+	// default for the next such host.
 	lastOther      []byte
 	lastOtherLogin string
-	failure        error // why the person is asked no more
+	failure        error // if set, prompting failed and is not tried again
 }
 
-// Request is one host's wish for the password.
+// Request describes a host on which sudo is asking for the password.
 type Request struct {
 	Host Host
-	// All returns the hosts of the whole command, so that one question covers them.
+	// All returns every host that the command will use, so that the user can approve them all in one prompt.
 	All func() []Host
-	// Try passes sudo with the password.
+	// Try authenticates to sudo on the host with the password.
 	Try func(*wire.SudoPassword) error
 }
 
 type quietKey struct{}
 
-// Quietly returns a context in which the person is not asked. A password that the command has already is still used.
+// Quietly returns a context in which the Keeper never prompts. It still uses a password that the user already entered.
 func Quietly(ctx context.Context) context.Context { return context.WithValue(ctx, quietKey{}, true) }
 
 // IsQuiet reports whether ctx comes from Quietly.
 func IsQuiet(ctx context.Context) bool { return ctx.Value(quietKey{}) != nil }
 
-// Answer calls r.Try, if the host may get the password.
+// Answer checks that the user approves of the host, obtains the password, and calls r.Try with it.
 func (k *Keeper) Answer(ctx context.Context, r Request) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -132,7 +135,7 @@ func (k *Keeper) confirm(ctx context.Context, r Request) error {
 	})
 }
 
-// askAbout asks one question about all hosts of the command that are not confirmed.
+// askAbout asks the user, in one prompt, to approve all of the command's hosts that are not approved yet.
 func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err error) {
 	if IsQuiet(ctx) {
 		return ErrNobody
