@@ -37,11 +37,6 @@ COMMA    := ,
 BUILD     = GOGC=400 $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -gcflags all=-dwarf=false -ldflags '$(LDFLAGS)'
 # fleet-host trusts the key that signs the artifacts of this build.
 SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"'
-# Nearly all of agentd's file stays in its memory. Without inlining in these packages, and with
-# less padding between functions, it is over 700 KiB smaller. The ciphers and the runtime keep their speed.
-NO_INLINE = fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.com/... encoding/json/... encoding/asn1 regexp/... text/... mime/... \
-            archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...
-SMALL     = $(NO_INLINE:%=-gcflags '%=-l -dwarf=false') -ldflags '$(LDFLAGS) -funcalign=16'
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
@@ -82,7 +77,7 @@ artifact-$(NATIVE): $(addprefix server-,$(filter $(NATIVE),$(SERVER_PLATFORMS)))
 artifact-%: build
 	@mkdir -p $(CROSS)/$*
 	$(FOR_MACHINE) ./cmd/agentd-shim ./cmd/fleet-plugins
-	$(call FOR_MACHINE,$(COMMA)$(NO_HTTP2)) $(SMALL) ./cmd/agentd
+	$(call FOR_MACHINE,$(COMMA)$(NO_HTTP2)) ./cmd/agentd
 	@cp $(NOTICES) $(CROSS)/$*/
 	$(PACK) $(CROSS)/$*
 

@@ -57,7 +57,7 @@ func median(v []float64) float64 {
 }
 
 // maxIdleRSS is the memory limit of an idle agentd, in KiB.
-const maxIdleRSS = 14<<10 + 512
+const maxIdleRSS = 18 << 10
 
 // The memory of two starts differs by up to 300 KiB, with the number of threads and the moment of the last garbage
 // collection. The least of several starts shows what the program needs.

@@ -40,12 +40,7 @@ func TestMain(m *testing.M) {
 	}
 	os.Exit(programs.Main(m, &bin, func(dir string) error {
 		// These flags decide how much memory agentd needs, so they are those of the Makefile.
-		flags := []string{"-trimpath", "-tags", "urfave_cli_no_docs,nethttpomithttp2", "-ldflags", "-s -w -funcalign=16 -X main.version=1.2.3"}
-		const noInline = `fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.com/... encoding/json/... encoding/asn1 regexp/... text/... mime/...
-			archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...`
-		for _, packages := range strings.Fields(noInline) {
-			flags = append(flags, "-gcflags", packages+"=-l -dwarf=false")
-		}
+		flags := []string{"-tags", "urfave_cli_no_docs,nethttpomithttp2", "-ldflags", "-s -w -X main.version=1.2.3"}
 		return programs.Build(dir, flags, "agentd", "agentd-shim")
 	}))
 }
