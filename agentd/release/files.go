@@ -1,13 +1,13 @@
 package release
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"syscall"
 
 	"fleet.example/fleet/core/secret"
@@ -165,8 +165,8 @@ func (f Files) inDropOrder() []keptArchive {
 			}
 		}
 	}
-	for _, archives := range [][]keptArchive{previous, others} {
-		sort.Slice(archives, func(i, j int) bool { return archives[i].size > archives[j].size })
-	}
+	largestFirst := func(a, b keptArchive) int { return cmp.Compare(b.size, a.size) }
+	slices.SortFunc(previous, largestFirst)
+	slices.SortFunc(others, largestFirst)
 	return append(previous, others...)
 }

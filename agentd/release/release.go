@@ -17,6 +17,7 @@
 package release
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,7 +25,6 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -276,7 +276,7 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 // forgetRemoved applies maxRemoved.
 func (k *Keeper) forgetRemoved() {
 	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.doc.Current)), func(v Version) bool { return !v.Removes() })
-	sort.Slice(removed, func(i, j int) bool { return removed[i].Number > removed[j].Number })
+	slices.SortFunc(removed, func(a, b Version) int { return cmp.Compare(b.Number, a.Number) })
 	for _, v := range removed[min(len(removed), maxRemoved):] {
 		delete(k.doc.Current, v.Name)
 	}

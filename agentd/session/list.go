@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 
@@ -58,7 +57,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	wg.Wait()
 	m.exited.Store(&ended)
 	out = slices.DeleteFunc(out, func(s wire.Session) bool { return s.ID == "" })
-	sort.Slice(out, func(i, j int) bool { return out[i].StartedAt.After(out[j].StartedAt.Time) })
+	slices.SortFunc(out, func(a, b wire.Session) int { return b.StartedAt.Compare(a.StartedAt.Time) })
 	shortenList(out)
 	return out, nil
 }

@@ -1,10 +1,11 @@
 package session
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 
@@ -143,9 +144,9 @@ func surplus(all []endedSession, free int64) (doomed []endedSession) {
 	if len(all) == 0 {
 		return nil
 	}
-	sort.Slice(all, func(i, j int) bool { return all[i].age < all[j].age })
+	slices.SortFunc(all, func(a, b endedSession) int { return cmp.Compare(a.age, b.age) })
 	newest := all[0].id
-	sort.SliceStable(all, func(i, j int) bool { return all[i].rank < all[j].rank })
+	slices.SortStableFunc(all, func(a, b endedSession) int { return cmp.Compare(a.rank, b.rank) })
 	var taken, onDisk, inReserve int64
 	for _, e := range all {
 		taken += e.size

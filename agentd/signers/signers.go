@@ -24,7 +24,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"sort"
+	"strings"
 
 	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/agentd/statebackup"
@@ -146,8 +146,7 @@ func Unreadable(data string) (names []string) {
 
 // Report returns what the machine tells the plane about these signers.
 func Report(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds) {
-	keys = slices.Clone(keys)
-	sort.Slice(keys, func(i, j int) bool { return keys[i].Fingerprint < keys[j].Fingerprint })
+	keys = slices.SortedFunc(slices.Values(keys), func(a, b wire.Signer) int { return strings.Compare(a.Fingerprint, b.Fingerprint) })
 	kinds = &wire.SignerKinds{Incomplete: len(keys) > wire.MaxReportedSigners}
 	for _, s := range keys[:min(len(keys), wire.MaxReportedSigners)] {
 		fingerprints = append(fingerprints, s.Fingerprint)

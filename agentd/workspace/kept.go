@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -127,7 +126,7 @@ func (m *Manager) keptRecords() []wire.KeptWorkspace {
 			all = append(all, *kept)
 		}
 	}
-	sort.Slice(all, func(i, j int) bool { return all[i].Until.Before(all[j].Until.Time) })
+	slices.SortFunc(all, func(a, b wire.KeptWorkspace) int { return a.Until.Compare(b.Until.Time) })
 	return all
 }
 
