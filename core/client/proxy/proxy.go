@@ -20,6 +20,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/net/http/httpproxy"
+
 	"fleet.example/fleet/core/secret"
 )
 
@@ -80,4 +82,16 @@ func (s Setting) Address() string {
 		return ""
 	}
 	return u.Scheme + "://" + u.Host
+}
+
+// UsedFor reports whether requests to `target`, an https:// URL, go through the proxy. As in net/http, the proxy is
+// bypassed if the target is a loopback address, or if the proxy's URL is invalid.
+func (s Setting) UsedFor(target string) bool {
+	u, err := url.Parse(target)
+	if err != nil {
+		return false
+	}
+	direct := strings.Join(strings.Fields(s.NoProxy), ",") // curl also accepts spaces between the entries
+	via, _ := (&httpproxy.Config{HTTPSProxy: s.Address(), NoProxy: direct}).ProxyFunc()(u)
+	return via != nil
 }
