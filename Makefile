@@ -40,7 +40,7 @@ SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-quick test-portable test-32bit e2e lint vulncheck bench load fuzz packages release install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-portable test-32bit lint vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -124,30 +124,42 @@ recording: ## run the demo as root, and record the rollout and the shell for the
 	$(BUILD) -o .cache/demo/ ./contrib/demo/record
 	@$(MAKE) --no-print-directory demo DEMO_PIPE='2>&1 | .cache/demo/record docs/demo.svg'
 
-test: ## run the unit tests, the scripts and one end-to-end test; needs no root
-	contrib/test/run.sh first
+# With the flags of BUILD, the linters, the tests and the programs share their compiled packages.
+TESTING := test test-all test-releases test-portable test-32bit lint
+$(TESTING): export GOFLAGS = '-toolexec=env GOGC=400' -trimpath -buildvcs=false -tags=$(TAGS) -gcflags=all=-dwarf=false -ldflags=-s -vet=off
+$(TESTING): export FLEET_BIN = $(CURDIR)/$(BIN)
+# A commit always gets the same random cases. With RAPID_SEED=0, as with a plain go test, each run tries new ones.
+$(TESTING): export RAPID_SEED ?= 1
+# gotestsum lists the failed and the skipped tests at the end. Many tests mostly wait, so more run at once than there are cores.
+GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg -- -p 4 -parallel 5
+INTEGRATION = -tags $(TAGS),integration -count=1 -timeout 80m
 
-test-all: ## install the test tools, and run make test and all the tests that it leaves
+test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real programs; RACE=1 adds the race detector
+	$(if $(RACE),CGO_ENABLED=1) $(GOTEST) $(if $(RACE),-race) ./...
+	$(GOTEST) $(INTEGRATION) -run '^TestSmoke' ./core/cli/clitest ./contrib/demo
+	@$(if $(filter linux-%,$(NATIVE)),,contrib/test/linuxonly.sh)
+
+# The packages that wait longest start first.
+test-all: artifact-$(NATIVE) ## install the test tools, and run the fast and the integration suite
 	contrib/setup.sh test
-	contrib/test/run.sh first -count=1
-	contrib/test/run.sh rest
+	$(GOTEST) $(INTEGRATION) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e ./...
 
-test-releases: ## make test-all, with every release, every platform and the linters of packages
+test-releases: artifacts ## make test-all with every release, every platform and the linters of packages
 	FLEET_RELEASES=all $(MAKE) --no-print-directory test-all
 
-test-quick: ## make test without the long tests and the end-to-end test
-	contrib/test/run.sh first -short
+test-32bit: ## run the agent's fast tests as 32-bit programs; needs linux/amd64
+	GOARCH=386 $(GOTEST) ./agentd/...
 
-test-32bit: ## run the agent's unit tests as 32-bit programs; needs linux/amd64
-	GOARCH=386 $(GO) test -tags $(TAGS) -trimpath -vet=off -short $$($(GO) list ./agentd/... | grep -v /e2e)
+# The build tag "portable" selects the files for other systems in place of those for Linux.
+PORTABLE = ./agentd/watch ./agentd/files ./agentd/clock ./agentd/shim ./agentd/outputspool ./agentd/statebackup ./transports/proxycommand \
+           ./core/protocol/filecopy ./core/plugin ./core/system/durable
+# These tests check what only Linux has: a signal when the parent dies, and sealed copies of plugins.
+LINUX_ONLY = TestProgramDiesWithPlugin|TestOneSealedCopyServesManyStarts|TestPluginsEndWhenHostIsKilled/starting
 
-test-portable: ## run the code for systems other than Linux under the existing tests
-	contrib/test/portable.sh
+test-portable: ## run the code for systems other than Linux under the fast tests
+	$(GOTEST) -tags $(TAGS),portable -skip '$(LINUX_ONLY)' $(PORTABLE)
 
-e2e: artifact-$(NATIVE) ## the end-to-end tests alone
-	$(GO) test -count=1 -timeout 60m ./contrib/test/e2e/...
-
-lint: ## formatting, vet, staticcheck, generated code, scripts
+lint: ## formatting, vet, staticcheck, imports, docs, generated files and scripts
 	contrib/test/lint.sh
 
 vulncheck: ## look up known vulnerabilities in the code that the programs call; needs the network

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -77,7 +79,6 @@ func TestCopyCommand(t *testing.T) {
 // Copies to, from and between machines continue after lost connections, and the result is
 // complete.
 func TestCopyContinuesAfterLostConnections(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -109,7 +111,6 @@ func TestFileCommands(t *testing.T) {
 
 // A large directory is listed completely, and the agent's memory does not grow with it.
 func TestListLargeDirectory(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package e2e tests the programs agentd and agentd-shim over their real sockets, with a
 // small plane over TLS.
 package e2e

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -13,7 +15,6 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -213,7 +214,6 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 // Requests above the limit are refused with an error. The agent's memory stays small, and the agent
 // recovers afterwards.
 func TestThousandConcurrentSessionRequests(t *testing.T) { // R34
-	tier.Slow(t)
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()

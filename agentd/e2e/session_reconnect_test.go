@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -77,12 +79,8 @@ func (c *streamChecker) Write(p []byte) (int, error) {
 // killed at random offsets. This holds for a client that reconnects by itself, and for one
 // that gives the offset explicitly.
 func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
-	tier.Slow(t)
 	t.Parallel()
 	size, cuts, kills := int64(1<<30+12_345), 60, 8
-	if testing.Short() {
-		size, cuts, kills = 64<<20, 20, 3
-	}
 	seed := tier.Seed(t)
 	draw := rand.New(rand.NewPCG(seed, 0))
 	m, _, _ := installed(t)

@@ -14,13 +14,9 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 )
 
-var bin string
-
-func TestMain(m *testing.M) {
-	os.Exit(programs.Main(m, &bin, func(dir string) error { return programs.Build(dir, nil, "agentd-shim") }))
+func inShim(t testing.TB) shim.Check {
+	return shim.Check{Program: programs.Dir(t, "agentd-shim") + "/agentd-shim"}
 }
-
-func inShim() shim.Check { return shim.Check{Program: bin + "/agentd-shim"} }
 
 func script(t *testing.T, text string) string {
 	path := t.TempDir() + "/check"
@@ -42,11 +38,11 @@ func TestExitCodesAreThoseOfNagios(t *testing.T) {
 		"kill -KILL $$":                   {State: "unknown", Reason: "it was terminated by signal: killed"},
 		"yes | head -n 1000000 >&2; true": {State: "ok", Output: strings.Repeat("y\n", maxOutput/2)},
 	} {
-		if got := Execute(t.Context(), inShim(), script(t, text), "/", env); got != want {
+		if got := Execute(t.Context(), inShim(t), script(t, text), "/", env); got != want {
 			t.Errorf("%q: got %.80q", text, got)
 		}
 	}
-	if got := Execute(t.Context(), inShim(), "/nonexistent", "/", env); got.State != "unknown" || !strings.Contains(got.Reason, "no such file") {
+	if got := Execute(t.Context(), inShim(t), "/nonexistent", "/", env); got.State != "unknown" || !strings.Contains(got.Reason, "no such file") {
 		t.Errorf("a missing program: %+v", got)
 	}
 }
@@ -60,7 +56,7 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 	defer cancel()
 	check := script(t, `trap "exit 0" TERM; (trap "" TERM; exec sleep 1000 >pipe) & wait`)
 	outcome := make(chan Outcome)
-	go func() { outcome <- Execute(ctx, inShim(), check, dir, env) }()
+	go func() { outcome <- Execute(ctx, inShim(t), check, dir, env) }()
 	pipe, err := os.Open(dir + "/pipe") // this returns when the child ignores SIGTERM
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +82,7 @@ func TestCheckLeavesNoProcess(t *testing.T) {
 				t.Fatal(err)
 			}
 			check := script(t, start+` sh -c 'trap "" TERM; echo $$ >pipe; exec sleep 1000' >/dev/null 2>&1 & cat pipe`)
-			got := Execute(t.Context(), inShim(), check, dir, env)
+			got := Execute(t.Context(), inShim(t), check, dir, env)
 			if _, err := os.Stat("/proc/" + strings.TrimSpace(got.Output)); got.State != "ok" || !os.IsNotExist(err) {
 				t.Errorf("the check ended as %+v, and its process: %v", got, err)
 			}
@@ -96,11 +92,11 @@ func TestCheckLeavesNoProcess(t *testing.T) {
 
 func TestScriptWithWindowsLineEndingsDoesNotRun(t *testing.T) {
 	for _, text := range []string{"#!/bin/sh\r\nexit 0\r\n", "#!/usr/bin/env sh\r\n", "! test -d /\r\n"} {
-		if got := ExecuteFile(t.Context(), inShim(), script(t, text), env); got.State != "unknown" || !strings.Contains(got.Reason, "CRLF") {
+		if got := ExecuteFile(t.Context(), inShim(t), script(t, text), env); got.State != "unknown" || !strings.Contains(got.Reason, "CRLF") {
 			t.Errorf("%q: got %+v", text, got)
 		}
 	}
-	if got := ExecuteFile(t.Context(), inShim(), script(t, "#!/bin/sh\nprintf 'a\r\n'\n"), env); got.State != "ok" {
+	if got := ExecuteFile(t.Context(), inShim(t), script(t, "#!/bin/sh\nprintf 'a\r\n'\n"), env); got.State != "ok" {
 		t.Errorf("a carriage return in a later line: got %+v", got)
 	}
 }

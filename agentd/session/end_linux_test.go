@@ -19,12 +19,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-var bin string
-
-func TestMain(m *testing.M) {
-	os.Exit(programs.Main(m, &bin, func(dir string) error { return programs.Build(dir, nil, "agentd-shim") }))
-}
-
 const patience = time.Minute
 
 // agent is a Manager with real session hosts.
@@ -121,7 +115,7 @@ func withEachHost(t *testing.T, test func(t *testing.T, a *agent)) {
 	t.Parallel()
 	t.Run("current", func(t *testing.T) {
 		t.Parallel()
-		test(t, newAgent(t, bin))
+		test(t, newAgent(t, programs.Dir(t, "agentd-shim")))
 	})
 	released.Each(t, released.All, func(t *testing.T, release released.Release) {
 		t.Parallel()
@@ -180,13 +174,13 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 		syscall.Kill(host, sig)
 		syscall.Kill(-s.PID, sig)
 	}
-	a := newAgent(t, bin)
+	a := newAgent(t, programs.Dir(t, "agentd-shim"))
 	id := a.startUntilReady(`trap "sleep 0.2; exit 0" TERM; (: >ready; exec sleep 1000) & wait`)
 	kill(a, id, syscall.SIGTERM)
 	a.want(id, 0, wire.OrderShutDown)
 	a.want(a.start(Order{}, "true"), 0, "")
 
-	a = newAgent(t, bin)
+	a = newAgent(t, programs.Dir(t, "agentd-shim"))
 	id = a.startUntilReady(trapsTerm)
 	a.NoteShutdown(func(time.Time) bool { return true })
 	kill(a, id, syscall.SIGKILL)
@@ -210,7 +204,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 
 func TestRepairStartsBesideAloneOrder(t *testing.T) {
 	t.Parallel()
-	a := newAgent(t, bin)
+	a := newAgent(t, programs.Dir(t, "agentd-shim"))
 	a.start(Order{Alone: true}, "sleep", "1000")
 	a.want(a.start(Order{Repair: true, Alone: true}, "true"), 0, "")
 	_, err := a.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
@@ -235,7 +229,7 @@ func TestScriptRunsWithItsInterpreter(t *testing.T) {
 		"byte order mark":     {"\xef\xbb\xbf#!/bin/sh\nexit 7", 126, "byte order mark"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := newAgent(t, bin)
+			a := newAgent(t, programs.Dir(t, "agentd-shim"))
 			id := a.start(Order{Script: []byte(c.script), Input: []byte("input")}, "dir/up.sh", "one")
 			a.want(id, c.exit, "")
 			s, err := a.Get(t.Context(), id)

@@ -23,12 +23,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-var bin string
-
-func TestMain(m *testing.M) {
-	os.Exit(programs.Main(m, &bin, func(dir string) error { return programs.Build(dir, nil, "agentd-shim") }))
-}
-
 // patience limits every wait. It is much longer than these tests need.
 const patience = time.Minute
 
@@ -64,7 +58,7 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.cmd = exec.Command(filepath.Join(bin, "agentd-shim"))
+	h.cmd = exec.Command(filepath.Join(programs.Dir(t, "agentd-shim"), "agentd-shim"))
 	h.cmd.Stdin, h.cmd.ExtraFiles = in, []*os.File{readyW}
 	if err := h.cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -100,19 +100,19 @@ go run ./contrib/bench/planebench -orders
 echo "== lists of 20,000 machines"
 go run ./contrib/bench/lists -bin "$bin"
 echo "== the start of an order at the default interval"
-go test ./contrib/test/moving -run '^$' -bench OrderStart -benchtime 5x -timeout 20m
+go test -tags integration ./contrib/test/moving -run '^$' -bench OrderStart -benchtime 5x -timeout 20m
 echo "== the bytes of patches, compared with rsync"
-go test ./contrib/test/moving -run '^$' -bench PatchBytes -benchtime 1x
+go test -tags integration ./contrib/test/moving -run '^$' -bench PatchBytes -benchtime 1x
 echo "== the start of a further order"
-go test ./contrib/test/moving -run '^$' -bench FurtherOrder -benchtime 1x -timeout 20m
+go test -tags integration ./contrib/test/moving -run '^$' -bench FurtherOrder -benchtime 1x -timeout 20m
 echo "== a batch for 5,000 machines"
-go test ./contrib/bench/swarm -run '^$' -bench SubmitBatch -benchtime 3x -timeout 20m
+go test -tags integration ./contrib/bench/swarm -run '^$' -bench SubmitBatch -benchtime 3x -timeout 20m
 echo "== paced batches at the default interval"
-go test ./contrib/bench/swarm -run '^$' -bench PacedBatch -benchtime 3x -timeout 30m
+go test -tags integration ./contrib/bench/swarm -run '^$' -bench PacedBatch -benchtime 3x -timeout 30m
 echo "== a team after a month and a year, 100 ms away"
-go test ./core/cli/clitest -v -run '^$' -bench BenchmarkAge -benchtime 1x -timeout 20m
+go test -tags integration ./core/cli/clitest -v -run '^$' -bench BenchmarkAge -benchtime 1x -timeout 20m
 echo "== the idle agent and its probes at the default intervals, compared with the released one"
-go test ./contrib/test/moving -run '^$' -bench IdleAgent -benchtime 2x -timeout 30m
+go test -tags integration ./contrib/test/moving -run '^$' -bench IdleAgent -benchtime 2x -timeout 30m
 
 echo "== rotation of 10,000 machines"
 go run ./contrib/bench/rotatebench

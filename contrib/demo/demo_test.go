@@ -1,3 +1,5 @@
+//go:build integration
+
 package demo
 
 import (
@@ -15,14 +17,15 @@ import (
 	"fleet.example/fleet/contrib/test/programs"
 )
 
-// TestDemoOnLoopback runs the real programs from the install to the uninstall. It uses a temporary home directory and a
+// TestSmokeDemo runs the real programs from the install to the uninstall. It uses a temporary home directory and a
 // crontab of its own, so that it leaves the account as it is.
-func TestDemoOnLoopback(t *testing.T) {
+func TestSmokeDemo(t *testing.T) {
 	if _, err := loopback.FindSSHD(); err != nil {
 		t.Skip(err)
 	}
-	if testing.Short() || os.Getenv("FLEET_BIN") == "" {
-		t.Skip("needs the programs and the artifact that make test builds")
+	bin, err := programs.Made()
+	if err != nil {
+		t.Fatal(err)
 	}
 	tools := t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", tools, "./terminal", "../test/lab/cmd/loopback").CombinedOutput(); err != nil {
@@ -46,7 +49,7 @@ func TestDemoOnLoopback(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "./demo.sh")
-	cmd.Env = append(os.Environ(), "SCOPE=user", "DEMO_TOOLS="+tools, "DEMO_HOME="+home, "DEMO_PORT="+planePort)
+	cmd.Env = append(os.Environ(), "SCOPE=user", "FLEET_BIN="+bin, "DEMO_TOOLS="+tools, "DEMO_HOME="+home, "DEMO_PORT="+planePort)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // the script cleans up
 	cmd.WaitDelay = time.Minute
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "$ fleet audit verify") {

@@ -1,18 +1,19 @@
 #!/bin/sh
-# Checks formatting, generated files and shell scripts, and runs go vet and staticcheck.
+# Checks formatting, generated files and shell scripts, and runs go vet and staticcheck. Run it as: make lint
 set -eu
 cd "$(dirname "$0")/../.."
-. contrib/test/goenv.sh
+tags=urfave_cli_no_docs,integration,lint
 export GOGC=400 # for staticcheck
 unformatted=$(git ls-files '*.go' | grep -v '\.pb\.go$' | xargs gofmt -l)
 if [ -n "$unformatted" ]; then
   echo "not formatted: $unformatted" >&2
   exit 1
 fi
-go vet ./...
-GOOS=darwin GOARCH=arm64 go vet -gcflags='all=-N -l -dwarf=false' ./... # nothing runs this code, so it needs no optimization
+go test -tags $tags -count=1 ./contrib/test/layout ./contrib/test/catalog
+go vet -tags $tags ./...
+GOOS=darwin GOARCH=arm64 go vet -tags $tags -gcflags='all=-N -l -dwarf=false' ./... # nothing runs this code, so it needs no optimization
 go mod tidy -diff
-go tool -modfile=.ci/tools.mod staticcheck ./...
+go tool -modfile=.ci/tools.mod staticcheck -tags $tags ./...
 plugins/proto/generate.sh --check
 # shellcheck disable=SC2046 # one word per file
 shellcheck $(git ls-files '*.sh') .ci/run

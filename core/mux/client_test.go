@@ -8,13 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
 func TestFrozenServerIsReported(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a real timeout")
-	}
+	tier.Slow(t)
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", path)
 	if err != nil {

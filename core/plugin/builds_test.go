@@ -23,7 +23,7 @@ func writeBuild(t testing.TB, content string) string {
 
 func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 	c, _ := home(t)
-	own := filepath.Join(built, "fleet-probe-acme")
+	own := filepath.Join(built(t), "fleet-probe-acme")
 	arm := writeBuild(t, armHeader)
 	if _, err := c.Install(t.Context(), arm, own); err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 		packager, _ := home(t) // only root can install through the system's catalog
 		packager.InstallDir = system.InstallDir
 		for _, into := range []*plugin.Catalog{catalog, packager} {
-			if _, err := into.Install(t.Context(), filepath.Join(built, "fleet-probe-acme")); err != nil {
+			if _, err := into.Install(t.Context(), filepath.Join(built(t), "fleet-probe-acme")); err != nil {
 				t.Fatal(err)
 			}
 		}

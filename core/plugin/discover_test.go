@@ -190,7 +190,7 @@ func TestOwnPluginsOfWritableLockAreRefused(t *testing.T) { // R40
 func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	c, d := home(t)
 	withOwn(t, d)
-	src := filepath.Join(built, "fleet-probe-acme")
+	src := filepath.Join(built(t), "fleet-probe-acme")
 	p, err := c.Install(within(t, 30*time.Second), src)
 	if err != nil {
 		t.Fatal(err)
@@ -229,7 +229,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 	c, d := home(t)
 	withOwn(t, d)
-	b, err := os.ReadFile(filepath.Join(built, "bad"))
+	b, err := os.ReadFile(filepath.Join(built(t), "bad"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -269,7 +269,7 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 	c, d := home(t)
 	withOwn(t, d)
-	paths := []string{filepath.Join(built, "fleet-probe-acme")}
+	paths := []string{filepath.Join(built(t), "fleet-probe-acme")}
 	for _, n := range []string{"fleet-probe-host", "fleet-service-systemd", "fleet-service-launchd", "fleet-service-openrc", "fleet-service-plain", "fleet-transport-direct"} {
 		paths = append(paths, filepath.Join(d, "own", n))
 	}

@@ -8,18 +8,31 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// built is a directory with the programs for the tests: fleet's own plugins, the example
-// plugin for vendors, and a plugin that misbehaves.
-var built string
+var programDir string
+
+var buildPrograms = sync.OnceValue(func() error {
+	return programs.Build(programDir, nil, "fleet-plugins", "contrib/vendorplugin/fleet-probe-acme", "contrib/vendorplugin/bad")
+})
+
+// built returns a directory with fleet's own plugins, the example plugin for vendors, and a plugin that misbehaves.
+func built(t testing.TB) string {
+	t.Helper()
+	if err := buildPrograms(); err != nil {
+		t.Fatal(err)
+	}
+	return programDir
+}
 
 // If envVictim is set, the test binary starts plugins and waits until the test kills it.
 const envVictim = "FLEET_TEST_VICTIM"
@@ -31,18 +44,11 @@ func TestMain(m *testing.M) {
 	}
 	os.Exit(func() int {
 		var err error
-		if built, err = os.MkdirTemp("/tmp", "fpb"); err != nil {
+		if programDir, err = os.MkdirTemp("/tmp", "fpb"); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
-		defer os.RemoveAll(built)
-		for _, p := range []string{"cmd/fleet-plugins", "contrib/vendorplugin/fleet-probe-acme", "contrib/vendorplugin/bad"} {
-			out, err := exec.Command("go", "build", "-o", filepath.Join(built, filepath.Base(p)), "fleet.example/fleet/"+p).CombinedOutput()
-			if err != nil {
-				fmt.Fprintf(os.Stderr, "cannot build %s: %s\n%s", p, err, out)
-				return 1
-			}
-		}
+		defer os.RemoveAll(programDir)
 		return m.Run()
 	}())
 }
@@ -90,7 +96,7 @@ func catalogIn(d string) *plugin.Catalog {
 func withOwn(t testing.TB, d string) {
 	t.Helper()
 	own := filepath.Join(d, "own")
-	if err := os.Link(filepath.Join(built, "fleet-plugins"), filepath.Join(own, "fleet-plugins")); err != nil {
+	if err := os.Link(filepath.Join(built(t), "fleet-plugins"), filepath.Join(own, "fleet-plugins")); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command(filepath.Join(own, "fleet-plugins"), "lock", own).CombinedOutput(); err != nil {
@@ -104,7 +110,7 @@ func withBad(t testing.TB, c *plugin.Catalog, way string) string {
 	t.Helper()
 	file := "fleet-probe-bad-" + way
 	path := filepath.Join(c.InstallDir, file)
-	b, err := os.ReadFile(filepath.Join(built, "bad"))
+	b, err := os.ReadFile(filepath.Join(built(t), "bad"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli_test
 
 import (
@@ -11,7 +13,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -60,10 +61,9 @@ func TestOnlyMetricsListenerServesProfiles(t *testing.T) {
 // While the plane starts, strace delays a write to the store for longer than a request would wait. The plane must
 // still start, and must ask systemd for more time.
 func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
-	if testing.Short() || exec.Command("strace", "true").Run() != nil {
-		t.Skip("this long test needs strace")
+	if exec.Command("strace", "true").Run() != nil {
+		t.Skip("needs strace")
 	}
 	dir := t.TempDir()
 	socket, gate := filepath.Join(dir, "n"), filepath.Join(dir, "gate")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli_test
 
 import (
@@ -17,7 +19,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -64,7 +65,6 @@ func wantExit(t *testing.T, code int, text string, args ...string) (stdout strin
 }
 
 func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
-	tier.Slow(t)
 	db, p := pgtest.NewDatabase(t), newPlane(t)
 	owner, stays, deleted := p.owner(), p.newBox(), p.newBox()
 	for _, b := range []*box{stays, deleted} {

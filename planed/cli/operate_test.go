@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli_test
 
 import (
@@ -14,7 +16,6 @@ import (
 	"sync"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -33,9 +34,6 @@ func killRounds(t *testing.T) int {
 		if _, err := fmt.Sscan(v, &n); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if testing.Short() {
-		n = min(n, 5)
 	}
 	return n
 }
@@ -82,7 +80,6 @@ func (k *killed) try() (int, error) {
 // In each round, the plane is killed after a different number of answers, so that many different
 // crash points are tested.
 func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
-	tier.Slow(t)
 	t.Parallel()
 	p := newPlane(t, "--test-floor", "1ms") // the machines rotate in a loop, without the normal floor of 10 seconds
 	owner := p.owner()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli_test
 
 import (
@@ -6,11 +8,9 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 func TestSIGHUPReadsDatabasePassword(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	db := pgtest.NewServer(t, pgtest.Options{})
 	p := newPlane(t)

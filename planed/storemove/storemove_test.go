@@ -1,3 +1,5 @@
+//go:build integration
+
 package storemove
 
 import (
@@ -15,7 +17,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
@@ -131,7 +132,6 @@ func serving(t *testing.T, o Options, db pgtest.Database) (file, database bool) 
 var bothWays = []func(context.Context, Options) (*Report, error){ToPostgres, ToFile}
 
 func TestPlaneMovesThereAndBackUnchanged(t *testing.T) {
-	tier.Slow(t)
 	o := newPlane(t, 5500) // so many that copying the machines takes two transactions
 	newDatabase(t, &o)
 	want := describe(t, o.Dir)
@@ -145,7 +145,6 @@ func TestPlaneMovesThereAndBackUnchanged(t *testing.T) {
 }
 
 func TestInterruptedMoveCanBeRepeated(t *testing.T) { // R23
-	tier.Slow(t)
 	o := newPlane(t, 3)
 	want := describe(t, o.Dir)
 	for steps, interrupted := 1, true; interrupted; steps++ {

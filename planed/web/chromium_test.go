@@ -32,7 +32,7 @@ func ranInOwnNetwork(t *testing.T) bool {
 	const inside = "FLEET_TEST_OWN_NETWORK"
 	own := []string{"--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh"}
 	_, missing := exec.LookPath("chromium")
-	if missing != nil || testing.Short() || os.Getenv(inside) != "" || exec.Command("unshare", append(own, "true")...).Run() != nil {
+	if missing != nil || os.Getenv(inside) != "" || exec.Command("unshare", append(own, "true")...).Run() != nil {
 		return false
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", append(own, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m", "-pictures="+*pictures)...)
@@ -46,8 +46,8 @@ func ranInOwnNetwork(t *testing.T) bool {
 // chromium starts a browser that can reach only loopback, and trusts the key of the site.
 func (s *site) chromium() tab {
 	program, err := exec.LookPath("chromium")
-	if err != nil || testing.Short() {
-		s.t.Skip("needs chromium, and a run without -short")
+	if err != nil {
+		s.t.Skip("needs chromium")
 	}
 	key := sha256.Sum256(s.srv.Certificate().RawSubjectPublicKeyInfo)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)

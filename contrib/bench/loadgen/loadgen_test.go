@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -15,7 +17,6 @@ import (
 
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -53,10 +54,6 @@ func small(t *testing.T, planed string, s scenario, flags ...string) (r report) 
 }
 
 func TestScenarios(t *testing.T) { // R9, R19
-	tier.Slow(t)
-	if testing.Short() {
-		t.Skip("it starts many planes; run it without -short")
-	}
 	planed, err := swarm.Build(t.Context(), t.TempDir(), "planed")
 	if err != nil {
 		t.Fatal(err)

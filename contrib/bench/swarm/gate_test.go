@@ -1,3 +1,5 @@
+//go:build integration
+
 package swarm
 
 import (
@@ -13,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -103,12 +104,8 @@ func ended(t *testing.T, client *planeclient.Client, limit time.Duration) wire.M
 // TestGateRotationLosesNoCheck rotates the gate token of many machines. All of them get the
 // new token, no check fails meanwhile, and the old token is refused in the end.
 func TestGateRotationLosesNoCheck(t *testing.T) { // R26
-	tier.Slow(t)
 	n := swarmSize(t)
 	interval := 5 * time.Second
-	if testing.Short() {
-		interval = time.Second
-	}
 	p, file := gated(t, n, interval)
 	if err := p.Start(t.Context()); err != nil {
 		t.Fatal(err)
@@ -164,7 +161,6 @@ func TestGateRotationLosesNoCheck(t *testing.T) { // R26
 // rotation ends nevertheless, and every machine has the new token. The tests in
 // contrib/test/model kill the plane within the steps.
 func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
-	tier.Slow(t)
 	n := min(swarmSize(t), 200)
 	p, file := gated(t, n, time.Second)
 	if err := p.Start(t.Context()); err != nil {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package swarm
 
 import (
@@ -8,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -18,7 +19,6 @@ import (
 // all present the whole time. Then it moves them again while the plane is killed several
 // times.
 func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
-	tier.Slow(t)
 	ctx := t.Context()
 	dir := t.TempDir()
 	binary, err := Build(ctx, dir, "planed")

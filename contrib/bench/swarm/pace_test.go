@@ -1,3 +1,5 @@
+//go:build integration
+
 package swarm
 
 import (
@@ -8,14 +10,12 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/planed/datadir"
 )
 
 // A machine that was given a long check interval may still be waiting for its next check when the plane restarts.
 // Every planed that starts later must therefore remember the long interval, even if its own interval is shorter.
 func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
-	tier.Slow(t)
 	ctx, dir := t.Context(), t.TempDir()
 	ok := func(err error) {
 		t.Helper()

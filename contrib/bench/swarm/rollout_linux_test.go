@@ -1,3 +1,5 @@
+//go:build integration
+
 package swarm
 
 import (
@@ -20,7 +22,6 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
@@ -152,7 +153,6 @@ func (r *rollout) awaitBatch(id, what string, reached func(wire.Batch) bool) (b 
 
 // The canaries run until the CLI and a replica have been killed. Then they fail.
 func TestFailedCanaryStopsRolloutWithoutCLI(t *testing.T) {
-	tier.Slow(t)
 	const n, away = 50, 10
 	var ran, marked atomic.Int64
 	release := make(chan struct{})
@@ -198,7 +198,6 @@ func TestFailedCanaryStopsRolloutWithoutCLI(t *testing.T) {
 }
 
 func TestRolloutKeepsItsPaceAndReachesSleepers(t *testing.T) {
-	tier.Slow(t)
 	const n, away, parallel = 20, 4, 3
 	var mu sync.Mutex
 	running, most := 0, 0

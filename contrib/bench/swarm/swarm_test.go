@@ -1,3 +1,5 @@
+//go:build integration
+
 package swarm
 
 import (
@@ -13,7 +15,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -21,9 +22,6 @@ import (
 // swarmSize returns the number of machines. FLEET_SWARM overrides it.
 func swarmSize(t *testing.T) int {
 	n := 250
-	if testing.Short() {
-		n = 100
-	}
 	if v := os.Getenv("FLEET_SWARM"); v != "" {
 		var err error
 		if n, err = strconv.Atoi(v); err != nil {
@@ -38,7 +36,6 @@ func swarmSize(t *testing.T) int {
 // the plane knows the generation of its credential. No machine has rotated more often than the
 // requests allow.
 func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
-	tier.Slow(t)
 	ctx := t.Context()
 	dir := t.TempDir()
 	binary, err := Build(ctx, dir, "planed")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -121,7 +123,7 @@ func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 	lab.Need(t)
 	w := newWorld(t)
 	w.env = append(w.env, "FLEET_UPDATES=never")
-	old := w.withPrograms(released.Fourth.NeedBeside(t).Bin)
+	old := w.withPrograms(released.Fourth.Need(t).Bin)
 	old.install(w.host(lab.HostSpec{}), "dana", "web")
 	use, _ := old.startDepot()
 	w.must("fleet", use...)

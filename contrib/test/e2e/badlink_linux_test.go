@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -89,7 +91,7 @@ func TestFilesCrossBrokenLink(t *testing.T) { // R39
 func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Third.NeedBeside(t).Bin)
+	before := newWorldOf(t, released.Third.Need(t).Bin)
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	before.install(before.host(lab.HostSpec{}), "dana", "box")
 	now := *before

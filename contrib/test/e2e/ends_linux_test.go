@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -183,7 +185,7 @@ func TestJobsOutliveRollbacks(t *testing.T) { // R4, R34
 	released.Each(t, released.All, func(t *testing.T, release released.Release) {
 		t.Parallel()
 		lab.Need(t)
-		before := newWorldOf(t, release.NeedBeside(t).Bin)
+		before := newWorldOf(t, release.Need(t).Bin)
 		before.env = append(before.env, "FLEET_UPDATES=never")
 		h := before.host(lab.HostSpec{})
 		before.install(h, "dana", "box")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -270,7 +272,7 @@ func TestDownloadIsNoPartOfCommand(t *testing.T) { // R39
 func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Third.NeedBeside(t).Bin)
+	before := newWorldOf(t, released.Third.Need(t).Bin)
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")

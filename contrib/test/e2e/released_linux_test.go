@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -24,7 +26,7 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	t.Parallel()
 	lab.Need(t)
-	need := release.NeedBeside
+	need := release.Need
 	if release == released.Second { // TestDataOfReleaseOpensWhole has the stored data of the later releases
 		need = release.Need
 	}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -21,7 +23,7 @@ func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 		lab.Need(t)
 		old := release.Need(t).Bin
 		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin, release) })
-		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, release.NeedBeside(t).Bin, release) })
+		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, release.Need(t).Bin, release) })
 	})
 }
 

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -187,7 +189,7 @@ func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 	t.Parallel()
 	w := newWorld(t)
 	before := *w
-	before.bin = released.Third.NeedBeside(t).Bin
+	before.bin = released.Third.Need(t).Bin
 	before.env = append(slices.Clone(w.env), "PATH="+before.bin+":/usr/bin:/bin:/usr/sbin:/sbin")
 	h, names := before.installAccounts(2)
 	bad := w.repacked("900.0.0")

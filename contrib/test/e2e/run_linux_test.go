@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -102,7 +104,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Second.NeedBeside(t).Bin)
+	before := newWorldOf(t, released.Second.Need(t).Bin)
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")
 	now := *before

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -7,12 +9,10 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // TestTeamWorksWithoutGit follows docs/guides/team.md. The computers share only invitations.
 func TestTeamWorksWithoutGit(t *testing.T) { // R46, R49
-	tier.Slow(t)
 	t.Parallel()
 	dana := newWorld(t)
 	mo := dana.newComputer("mo")

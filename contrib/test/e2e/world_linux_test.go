@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -11,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,7 +23,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -49,25 +49,17 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) int {
-	if tier.IsFirst() || lab.Available() != nil {
+	if lab.Available() != nil {
 		return m.Run() // without a lab, each test is skipped and prints the reason
 	}
 	if err := lab.HideInstalled(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	if bin = os.Getenv("FLEET_BIN"); bin == "" {
-		root, err := filepath.Abs("../../..")
-		if err == nil {
-			cmd := exec.Command("make", "-s", "artifact-linux-"+runtime.GOARCH)
-			cmd.Dir, cmd.Stdout, cmd.Stderr = root, os.Stderr, os.Stderr
-			err = cmd.Run()
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, "cannot build the programs:", err)
-			return 1
-		}
-		bin = filepath.Join(root, "bin")
+	var err error
+	if bin, err = programs.Made(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
 	}
 	flag.Parse()
 	if err := flag.Set("test.parallel", strconv.Itoa(parallelTests)); err != nil {

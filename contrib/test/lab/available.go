@@ -27,7 +27,7 @@ type TB interface {
 // FLEET_LAB=required, the test fails instead.
 func Need(t TB) {
 	t.Helper()
-	if tier.IsFirst() {
+	if !tier.Integration {
 		t.Skipf(tier.Reason)
 	}
 	err := Available()

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 package lab_test
 
@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // bound returns a context with a timeout for one step of a test.
@@ -106,7 +105,6 @@ func must(t *testing.T, err error) {
 }
 
 func TestHostHasOwnSystemAndIdentity(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	if got := mustSSH(t, l, h, "hostname; id -un; pwd"); got != "one\nuser\n/home/user" {
@@ -133,7 +131,6 @@ func TestHostHasOwnSystemAndIdentity(t *testing.T) {
 }
 
 func TestDiskSurvivesRebootPowerOffAndPowerCut(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	id := mustExec(t, h, "root", "cat", "/etc/machine-id")
@@ -190,7 +187,6 @@ func TestDiskSurvivesRebootPowerOffAndPowerCut(t *testing.T) {
 }
 
 func TestSuspendStopsTheHostAndResumeContinuesIt(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	must(t, h.Suspend())
@@ -202,7 +198,6 @@ func TestSuspendStopsTheHostAndResumeContinuesIt(t *testing.T) {
 }
 
 func TestHomeCanBeFullReadOnlyOrNoexec(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one", Accounts: []lab.Account{
 		{Name: "odd", Home: "/srv/a home with spaces", HomeBytes: 1 << 20, NoExec: true, Shell: "/bin/sh"},
@@ -241,7 +236,6 @@ func TestHomeCanBeFullReadOnlyOrNoexec(t *testing.T) {
 }
 
 func TestHostCanRunOtherSSHServers(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "strict", NoSFTP: true, SSHDConfig: "MaxSessions 1\nForceCommand echo forced\nPort 2222\n"})
 	if got, err := ssh(t, l, h, "hostname", "-p", "2222", "-o", "StrictHostKeyChecking=no"); err != nil || got != "forced" {

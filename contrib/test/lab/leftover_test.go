@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 package lab_test
 
@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 func itoa(n int) string { return strconv.Itoa(n) }
@@ -126,7 +125,6 @@ func listeners(t *testing.T) map[string]bool {
 }
 
 func TestCloseLeavesNothing(t *testing.T) {
-	tier.Slow(t)
 	lab.Need(t)
 	before := machineState(t)
 	l := newLab(t)
@@ -195,7 +193,6 @@ func killedOwner(t *testing.T, before func(owner int)) (id, init int, was string
 }
 
 func TestWatcherCleansUpAfterKilledOwner(t *testing.T) {
-	tier.Slow(t)
 	id, init, was := killedOwner(t, func(int) {})
 	began := time.Now()
 	eventually(t, func() error {
@@ -211,7 +208,6 @@ func TestWatcherCleansUpAfterKilledOwner(t *testing.T) {
 }
 
 func TestNextLabCleansUpAfterKilledWatcher(t *testing.T) {
-	tier.Slow(t)
 	id, init, _ := killedOwner(t, func(owner int) {
 		killed := false
 		children, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", owner))
@@ -247,7 +243,6 @@ func TestNextLabCleansUpAfterKilledWatcher(t *testing.T) {
 }
 
 func TestTwoLabsCanRunAtOnce(t *testing.T) {
-	tier.Slow(t)
 	a := newLab(t)
 	b := newLab(t)
 	if a.ID() == b.ID() {
@@ -267,7 +262,6 @@ func TestTwoLabsCanRunAtOnce(t *testing.T) {
 }
 
 func TestNeedReportsMissingLab(t *testing.T) {
-	t.Setenv("FLEET_TIER", "") // make test leaves every test on hosts
 	if lab.Available() == nil {
 		t.Log("the lab can run here, so Need must do nothing")
 	}
@@ -286,7 +280,6 @@ func (r *recorder) Fatalf(f string, args ...any) { r.said = fmt.Sprintf(f, args.
 
 // If a program still tries to connect to a closed lab, its packets must not leave this machine.
 func TestClosedLabIsUnreachable(t *testing.T) {
-	tier.Slow(t)
 	lab.Need(t)
 	must(t, newLab(t).Close())
 	const never = "10.97.255.2" // no lab has this address

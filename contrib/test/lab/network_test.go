@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 package lab_test
 
@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // plane() listens at an address that hosts can reach. It returns the port, and a channel of the
@@ -89,7 +88,6 @@ func TestHostReachesOnlyPlane(t *testing.T) {
 }
 
 func TestHiddenHostIsReachedThroughItsBastion(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	bastion := newHost(t, l, lab.HostSpec{Name: "bastion"})
 	inner := newHost(t, l, lab.HostSpec{Name: "inner", Hidden: true, From: []string{"bastion"}})
@@ -115,7 +113,6 @@ func TestHiddenHostIsReachedThroughItsBastion(t *testing.T) {
 }
 
 func TestDropRefuseAndRestore(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	addr := h.Addr() + ":22"
@@ -139,7 +136,6 @@ func TestDropRefuseAndRestore(t *testing.T) {
 }
 
 func TestFlushConntrackBreaksOnlyOpenConnections(t *testing.T) {
-	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	port, callers := plane(t, l)

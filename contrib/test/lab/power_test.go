@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 package lab
 
@@ -7,13 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // The test calls only the check, never the ioctl that it protects.
 func TestPowerCutRefusesDirectoryWithoutItsImage(t *testing.T) {
-	tier.Slow(t)
 	m := image{file: filepath.Join(t.TempDir(), "disk.ext4"), mount: t.TempDir()}
 	dir, err := os.Open(m.mount)
 	if err != nil {

@@ -1,3 +1,5 @@
+//go:build lint
+
 package layout
 
 import (
@@ -11,7 +13,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 )
 
@@ -19,10 +20,6 @@ import (
 // Makefile's flags. The results must be identical, so that anybody can rebuild a signed artifact (R3) and compare it.
 // The two builds use different source directories and different build caches, one of which is empty.
 func TestBuildsAreReproducible(t *testing.T) {
-	tier.Slow(t)
-	if testing.Short() {
-		t.Skip("compiling the standard library takes too long for -short")
-	}
 	flags := makefileFlags(t)
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	if err != nil {

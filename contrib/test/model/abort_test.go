@@ -1,3 +1,5 @@
+//go:build integration
+
 package model
 
 import (
@@ -8,7 +10,6 @@ import (
 
 	"pgregory.net/rapid"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -62,7 +63,6 @@ func (g *moveRun) returnsInTime(b *box) bool {
 // TestAbortCutsMachineOffOnlyBriefly aborts each move between a machine's switch and its next check, which random schedules
 // seldom do. One of the URLs, or both, then fail for a while, so that the machine backs off.
 func TestAbortCutsMachineOffOnlyBriefly(t *testing.T) { // R26
-	tier.Slow(t)
 	base := memory(t)
 	runFewer(t)
 	rapid.Check(t, func(r *rapid.T) { schedule(t, r, base, newMovingWorld, runAbort) })

@@ -1,3 +1,5 @@
+//go:build integration
+
 package model
 
 import (
@@ -16,7 +18,6 @@ import (
 	"pgregory.net/rapid"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/api"
@@ -174,7 +175,6 @@ func newGatedWorld(dir string, boxes int) (*world, error) {
 // excluded with --leave. In the end, all machines have the same token, and all other
 // tokens are refused.
 func TestGateRotationKeepsEveryMachine(t *testing.T) { // R26
-	tier.Slow(t)
 	base := memory(t)
 	runFewer(t)
 	for i := range parts {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package model
 
 import (
@@ -12,7 +14,6 @@ import (
 
 	"pgregory.net/rapid"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
@@ -29,9 +30,6 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	n := 2000
 	usual = os.Getenv("FLEET_MODEL_SCHEDULES") == ""
-	if testing.Short() {
-		n = 200
-	}
 	if v := os.Getenv("FLEET_MODEL_SCHEDULES"); v != "" {
 		var err error
 		if n, err = strconv.Atoi(v); err != nil {
@@ -57,9 +55,6 @@ func runFewer(t *testing.T) {
 	before := flag.Lookup("rapid.checks").Value.String()
 	t.Cleanup(func() { flag.Set("rapid.checks", before) })
 	n := 250
-	if testing.Short() {
-		n = 25
-	}
 	flag.Set("rapid.checks", strconv.Itoa(n))
 }
 
@@ -77,7 +72,6 @@ func memory(t *testing.T) string {
 }
 
 func TestOnlyCurrentCredentialsWork(t *testing.T) { // R16, R20-R23, R25
-	tier.Slow(t)
 	base := memory(t)
 	for i := range parts {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {

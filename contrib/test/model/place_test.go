@@ -1,3 +1,5 @@
+//go:build integration
+
 package model
 
 import (
@@ -20,7 +22,6 @@ import (
 	"pgregory.net/rapid"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -121,7 +122,6 @@ func newMovingWorld(dir string, boxes int) (*world, error) {
 // No machine is ever left at a URL where it is refused, except those that were excluded
 // with --leave, and for a limited time those that had switched unnoticed before an abort. In the end, all machines use the plane's URL.
 func TestURLMoveKeepsEveryMachine(t *testing.T) { // R26, R37
-	tier.Slow(t)
 	base := memory(t)
 	runFewer(t)
 	for i := range parts {

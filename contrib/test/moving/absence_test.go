@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -15,7 +17,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
 )
@@ -92,7 +93,6 @@ func (a *agent) launch() {
 
 // TestPublicCertificateAndBack also replaces the public root while agentd runs.
 func TestPublicCertificateAndBack(t *testing.T) { // R26
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	own, withoutPublic := readFile(t, w.data+"/root.pem"), w.args
@@ -130,7 +130,6 @@ func TestPublicCertificateKeepsReleasedAgents(t *testing.T) { // R26
 }
 
 func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	old := readFile(t, w.data+"/root.pem")
@@ -159,7 +158,6 @@ func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
 }
 
 func TestQuietRotationSpeaksOnlyOfFailures(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.must("planed", "gate", "new", w.root+"/gate")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -8,7 +10,6 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -85,7 +86,6 @@ func (w *world) fleetTrusts(root string) {
 // second one succeeds although the plane is killed. A machine that uses mutual TLS keeps
 // its certificate, and a machine that was down returns by itself.
 func TestCARotation(t *testing.T) { // R26, R27
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, "--mtls-listen", freeAddr(t))
 	old := readFile(t, w.data+"/root.pem")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -10,7 +12,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/damage"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -53,7 +54,6 @@ func (a *agent) ready() {
 // TestDamagedFileLosesNoMachine damages each file of an agent's directory in each way. A machine whose file has a copy
 // must get that file back. In each case, it must check in, and either be ready or name the fault.
 func TestDamagedFileLosesNoMachine(t *testing.T) { // R20, R37, R38
-	tier.Slow(t)
 	t.Parallel()
 	for how := range damage.Kinds {
 		t.Run(how, func(t *testing.T) {

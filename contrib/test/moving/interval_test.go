@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -6,12 +8,10 @@ import (
 
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9
-	tier.Slow(t)
 	t.Parallel()
 	for name, agentd := range map[string]string{"new agent": "agentd", "released agent": released.Second.Need(t).Agentd()} {
 		t.Run(name, func(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -15,7 +17,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -194,7 +195,6 @@ func (j *job) ranOnce() {
 // An order must run only once, and the plane must learn how it ended, although the plane and agentd are
 // killed while the order runs.
 func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorldOf(t, "planed", withoutBlockers(t, bin))
 	a := w.agentForOrders("box")

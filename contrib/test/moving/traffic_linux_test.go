@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -13,7 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -100,7 +101,6 @@ func BenchmarkWaitingTraffic(b *testing.B) {
 }
 
 func TestIdleCheckFitsBudget(t *testing.T) { // R45
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorldOf(t, "planed", withoutBlockers(t, bin), "--gate-token-file", gateFile(t))
 	w.agent("box", readFile(t, w.data+"/root.pem"))

@@ -1,3 +1,5 @@
+//go:build integration
+
 package moving_test
 
 import (
@@ -8,7 +10,6 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -43,7 +44,6 @@ func (w *world) rollURL(to string) {
 // during the rotation. One machine is down, and one has no signers and refuses the new URL.
 // In the end the old URL is refused, and the machine that was down returns by itself.
 func TestURLRotation(t *testing.T) { // R26
-	tier.Slow(t)
 	t.Parallel()
 	second, mtls := freeAddr(t), freeAddr(t)
 	w := newWorld(t, "--listen", second, "--mtls-listen", mtls)
@@ -146,7 +146,6 @@ func TestURLRotation(t *testing.T) { // R26
 // TestURLRotationAbort checks that no machine moves to a URL at which nobody has reached the
 // plane yet. If the new URL fails after machines have moved, they return to the old URL.
 func TestURLRotationAbort(t *testing.T) { // R26
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	roots := readFile(t, w.data+"/root.pem")

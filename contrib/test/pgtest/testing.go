@@ -28,7 +28,7 @@ func must(t testing.TB, err error) {
 // share one server, so a test that disrupts the server must use NewServer.
 func NewDatabase(t testing.TB) Database {
 	t.Helper()
-	tier.NeedsServer(t)
+	tier.Slow(t)
 	s, err := shared()
 	must(t, err)
 	d, err := s.CreateDatabase()
@@ -40,7 +40,7 @@ func NewDatabase(t testing.TB) Database {
 // NewServer starts a server for one test, and returns an empty database on that server.
 func NewServer(t testing.TB, opts Options) Database {
 	t.Helper()
-	tier.NeedsServer(t)
+	tier.Slow(t)
 	s, err := Start(opts)
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })

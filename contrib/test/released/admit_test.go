@@ -1,3 +1,5 @@
+//go:build integration
+
 package released
 
 import (
@@ -13,7 +15,7 @@ func TestAdmissionsInAdvanceAcrossVersions(t *testing.T) {
 }
 
 func testAdmissionsInAdvanceAcrossVersions(t *testing.T, release Release) {
-	old, now := release.Need(t).Bin, programs(t, "../../..")
+	old, now := release.Need(t).Bin, current(t)
 	w, plane, _ := newWorkstation(t, old)
 	fleet, oldFleet := filepath.Join(now, "fleet"), filepath.Join(old, "fleet")
 	w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package released
 
 import (
@@ -100,7 +102,7 @@ func TestPrunedLogWorksAcrossVersions(t *testing.T) {
 }
 
 func testPrunedLogWorksAcrossVersions(t *testing.T, release Release) {
-	old, now := release.Need(t), programs(t, "../../..")
+	old, now := release.Need(t), current(t)
 	w, plane, _ := newWorkstation(t, old.Bin)
 	w.must(old.Fleet(), "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
 	w.stop()

@@ -9,15 +9,17 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"syscall"
+
+	"fleet.example/fleet/contrib/test/programs"
 )
 
 // A release is built once for each Go version, in the user's cache directory, which all clones share. Each clone has a key
 // of its own for artifacts, so it gets a copy in which only fleet-host and the artifact's signature differ.
 
-// buildScript builds a release with its own Makefile. The arguments are further variables for make.
+// buildScript builds a release with its own Makefile. The flags in SMALL only shrink agentd, and would compile most
+// packages again.
 const buildScript = `git -C "$root" archive "$commit" | tar -x -C "$built"
-make -C "$built" -s VERSION="$version" "$@" "artifact-linux-$arch"`
+make -C "$built" -s VERSION="$version" SMALL= "artifact-linux-$arch"`
 
 // signScript copies the built programs to $1, and makes them use the key $2.
 const signScript = `agent=.cache/cross/linux-$arch
@@ -55,14 +57,9 @@ func (r Release) build(ctx context.Context, root string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var variables []string
-	if r != Latest {
-		// These flags only make agentd smaller, and would compile most packages again. Benchmarks measure the latest release.
-		variables = []string{"SMALL="}
-	}
 	built := filepath.Join(cache, "fleet-tests", "released", r.Name()+"-"+runtime.Version()+"-"+runtime.GOARCH)
 	return built, fillOnce(built, []byte(runtime.Version()), func() error {
-		return r.runScript(ctx, buildScript, root, built, variables...)
+		return r.runScript(ctx, buildScript, root, built)
 	})
 }
 
@@ -80,7 +77,7 @@ func fillOnce(dir string, stamp []byte, fill func() error) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	unlock, err := lock(dir)
+	unlock, err := programs.Lock(dir)
 	if err != nil {
 		return err
 	}
@@ -98,7 +95,7 @@ func fillOnce(dir string, stamp []byte, fill func() error) error {
 
 // signKey returns the path of the checkout's key for artifacts. It creates the key, which a fresh clone lacks.
 func signKey(ctx context.Context, root string) (string, error) {
-	unlock, err := lock(root) // the tests of other packages may create the key at the same time
+	unlock, err := programs.Lock(root) // the tests of other packages may create the key at the same time
 	if err != nil {
 		return "", err
 	}
@@ -112,16 +109,4 @@ func signKey(ctx context.Context, root string) (string, error) {
 		return key, nil
 	}
 	return filepath.Join(root, key), nil
-}
-
-func lock(dir string) (unlock func(), err error) {
-	f, err := os.Open(dir)
-	if err != nil {
-		return nil, err
-	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
-		f.Close()
-		return nil, err
-	}
-	return func() { f.Close() }, nil
 }

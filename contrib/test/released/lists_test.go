@@ -1,3 +1,5 @@
+//go:build integration
+
 package released
 
 import (
@@ -46,7 +48,7 @@ func TestLongListsWorkAcrossVersions(t *testing.T) {
 }
 
 func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
-	old, now := release.Need(t).Bin, programs(t, "../../..")
+	old, now := release.Need(t).Bin, current(t)
 	w, plane, _ := newWorkstation(t, old)
 	fleet, oldFleet := filepath.Join(now, "fleet"), filepath.Join(old, "fleet")
 	w.must(oldFleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package released
 
 import (
@@ -13,7 +15,7 @@ func TestReleasedProgramsGiveOperatorNoMore(t *testing.T) { // R8
 }
 
 func testReleasedProgramsGiveOperatorNoMore(t *testing.T, release Release) {
-	old, now := release.Need(t), programs(t, "../../..")
+	old, now := release.Need(t), current(t)
 	dana, plane, _ := newWorkstation(t, now)
 	fleet, invitation := filepath.Join(now, "fleet"), filepath.Join(dana.home, "ola.invite")
 	dana.must(fleet, "login", dana.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)

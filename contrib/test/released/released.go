@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/tier"
 )
 
@@ -30,6 +31,7 @@ var All = []Release{
 	{Commit: "ce7e2f90ec2478de204d6356c7080ccfcf9b26c4", Version: "0.1.0-2108-gce7e2f90"},
 	{Commit: "4327fdef0249d16c5eccddb3233645003e802bf8", Version: "0.1.0-2297-g4327fdef"},
 	{Commit: "be18c53534eef2fbd395512ee6fd41f55fb147bd", Version: "0.1.0-2398-gbe18c535"},
+	{Commit: "4ec64fa6cede404c89e7c433f57d65c34d7380dd", Version: "0.1.0-2562-g4ec64fa6"},
 }
 
 var (
@@ -47,6 +49,8 @@ var (
 	Sixth = All[5]
 	// Seventh adds named sessions, order bases, set-aside workspaces and fleet setup.
 	Seventh = All[6]
+	// Eighth adds gate pools, retired names, service records, transcripts and the machine IDs of versions.
+	Eighth = All[7]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
@@ -83,35 +87,26 @@ func (p Programs) Planed() string { return filepath.Join(p.Bin, "planed") }
 func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 
 // Need returns the programs of the release, and builds them if this computer has not done so yet. It skips the test
-// with -short, and if the history of this clone does not contain the release. The test is left to
-// make test-all.
+// outside the integration suite, and if the history of this clone does not contain the release.
+//
+// Only make test-releases builds the releases between the oldest and the latest. Other runs check those against the
+// fixtures in testdata, so that a new release adds no time to CI.
 func (r Release) Need(t testing.TB) Programs {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("building the released programs takes too long for -short")
-	}
 	tier.Slow(t)
+	if r != First && r != Latest {
+		tier.BeforeRelease(t)
+	}
 	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
 		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", r.Name())
 	}
-	top, err := exec.CommandContext(t.Context(), "git", "rev-parse", "--show-toplevel").Output()
+	root, err := programs.Root()
 	if err != nil {
-		t.Fatal("cannot find the root of the checkout:", err)
+		t.Fatal(err)
 	}
-	root := strings.TrimSuffix(string(top), "\n")
 	dir := filepath.Join(root, ".cache", "released", r.Commit[:12])
 	if err := r.install(t.Context(), root, dir); err != nil {
 		t.Fatal(err)
 	}
 	return Programs{Bin: filepath.Join(dir, "bin"), AgentDir: filepath.Join(dir, ".cache", "cross", "linux-"+runtime.GOARCH)}
-}
-
-// NeedBeside is like Need, for a test on hosts that runs the release beside the current programs. Such tests are slow, so
-// only make test-releases runs them for the releases between the oldest and the latest. A test of stored data calls Need.
-func (r Release) NeedBeside(t testing.TB) Programs {
-	t.Helper()
-	if r != First && r != Latest {
-		tier.BeforeRelease(t)
-	}
-	return r.Need(t)
 }

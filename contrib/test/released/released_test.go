@@ -1,3 +1,5 @@
+//go:build integration
+
 package released
 
 import (
@@ -9,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"fleet.example/fleet/contrib/test/programs"
 )
 
 // page has the subcommands and the flags that the help of a command lists.
@@ -75,17 +79,10 @@ func crawl(t *testing.T, program string) map[string]page {
 	return pages
 }
 
-// programs returns the absolute path of the directory with the programs of this checkout.
-func programs(t *testing.T, root string) string {
+// current returns the directory with the programs of this checkout.
+func current(t *testing.T) string {
 	t.Helper()
-	dir := os.Getenv("FLEET_BIN")
-	if dir == "" {
-		if out, err := exec.Command("make", "-s", "-C", root, "build").CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		dir = filepath.Join(root, "bin")
-	}
-	dir, err := filepath.Abs(dir)
+	dir, err := programs.Made()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +93,7 @@ func programs(t *testing.T, root string) string {
 // command and flag must still exist, because people's scripts use them.
 func TestCommandsAndFlagsStay(t *testing.T) {
 	Latest.Need(t)
-	now, agent := programs(t, "../../.."), t.TempDir()
+	now, agent := current(t), t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", agent, "fleet.example/fleet/cmd/agentd").CombinedOutput(); err != nil {
 		t.Fatalf("cannot build agentd: %v: %s", err, out)
 	}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package released
 
 import (
@@ -148,7 +150,7 @@ func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.P
 // TestFirstReleaseRefusesUnlockSince checks that fleet does not use --since with the plane of the
 // first release. That plane would ignore the option and keep the keys that --since must remove.
 func TestFirstReleaseRefusesUnlockSince(t *testing.T) {
-	old, now := First.Need(t).Bin, programs(t, "../../..")
+	old, now := First.Need(t).Bin, current(t)
 	w, plane, key := newWorkstation(t, old)
 	fleet := filepath.Join(now, "fleet")
 	w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
@@ -165,7 +167,7 @@ func TestFirstReleaseRefusesUnlockSince(t *testing.T) {
 // Right after a login, the fleet of the first release can do this. An hour after the login, it
 // tells the person to log in again. The new fleet signs the change instead and needs no new login.
 func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
-	old, now := First.Need(t).Bin, programs(t, "../../..")
+	old, now := First.Need(t).Bin, current(t)
 	w, plane, key := newWorkstation(t, now)
 	other := filepath.Join(w.home, "other")
 	second := ssh.FingerprintSHA256(newKey(t, other))
@@ -213,7 +215,7 @@ func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
 // The plane of each version must accept the signature of the other version's fleet.
 func TestSignedChangesWorkAcrossVersions(t *testing.T) { // R8
 	Each(t, Since(Second), func(t *testing.T, release Release) {
-		old, now := release.Need(t).Bin, programs(t, "../../..")
+		old, now := release.Need(t).Bin, current(t)
 		for planeDir, fleetDir := range map[string]string{old: now, now: old} {
 			w, plane, key := newWorkstation(t, planeDir)
 			fleet := filepath.Join(fleetDir, "fleet")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package replicas
 
 import (
@@ -19,14 +21,12 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
 
 func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
 	everywhere := func(status int, r func() request) {
@@ -75,7 +75,6 @@ func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
 }
 
 func TestReplicasShareSecretsThatDatabaseDoesNotReveal(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
 	resuming := &http.Client{Timeout: patience, Transport: &http.Transport{
@@ -98,7 +97,6 @@ func TestReplicasShareSecretsThatDatabaseDoesNotReveal(t *testing.T) {
 }
 
 func TestWrongSetupIsExplained(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
 	c := w.c

@@ -1,3 +1,5 @@
+//go:build integration
+
 package replicas
 
 import (
@@ -10,7 +12,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/rotation"
@@ -77,7 +78,6 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 }
 
 func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t), hasty)
 	m, straggler, first := w.admit("box"), w.admit("straggler"), read(w.a.dir+"/gate")
@@ -133,7 +133,6 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 }
 
 func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
-	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t), hasty)
 	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--key", w.owner.keyFile)

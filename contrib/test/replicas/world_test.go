@@ -1,3 +1,5 @@
+//go:build integration
+
 package replicas
 
 import (
@@ -19,7 +21,6 @@ import (
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 )
@@ -38,10 +39,6 @@ const patience = 3 * time.Minute
 
 // slow marks a test that waits for time-outs of the plane.
 func slow(t *testing.T) {
-	tier.Slow(t)
-	if testing.Short() {
-		t.Skip("it waits for time-outs; run it without -short")
-	}
 	t.Parallel()
 }
 

@@ -1,3 +1,5 @@
+//go:build integration
+
 package wallclock_test
 
 import (
@@ -16,7 +18,6 @@ import (
 
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/contrib/test/wallclock"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
@@ -200,7 +201,6 @@ const (
 // can verify the plane's certificate in spite of the wrong clock. The machine keeps its ID and
 // its credential.
 func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
-	tier.Slow(t)
 	for name, off := range map[string]time.Duration{
 		"10 minutes ahead": 10 * time.Minute, "10 minutes behind": -10 * time.Minute,
 		"a day ahead": day, "a day behind": -day,
@@ -257,7 +257,6 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 // TestClockStepDuringRotation changes the machine's clock by up to ten years during each rotation, and then corrects
 // it. In one of the rotations, agentd is killed as well.
 func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
-	tier.Slow(t)
 	for name, off := range map[string]time.Duration{
 		"10 minutes": 10 * time.Minute, "a day": day, "10 years": 10 * year,
 	} {
@@ -309,7 +308,6 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 // so that the plane's certificate is not valid yet. The machine reports the wrong clock
 // to the plane, and accepts work as soon as the clock is right.
 func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
-	tier.Slow(t)
 	w := newWorld(t)
 	w.start()
 	w.row("the machine to accept work", checkedIn)
@@ -351,7 +349,6 @@ func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 // TestWrongPlaneClockLosesNoMachine sets a wrong clock at the plane. Machines report the
 // difference, and continue to check and rotate.
 func TestWrongPlaneClockLosesNoMachine(t *testing.T) { // R19, R22, R27
-	tier.Slow(t)
 	for name, off := range map[string]time.Duration{"10 minutes ahead": 10 * time.Minute, "10 minutes behind": -10 * time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package year
 
 import (
@@ -8,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
@@ -64,7 +65,6 @@ func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
 }
 
 func TestRepeatedFetchSkipsDeletedMachine(t *testing.T) {
-	tier.Slow(t)
 	inWorld(t, 0, func(w *world) {
 		w.begin()
 		dana := w.people[0]

@@ -1,3 +1,5 @@
+//go:build integration
+
 package year
 
 import (
@@ -10,14 +12,11 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // This file has the stories that only a few seeds draw.
 
 func playStory(t *testing.T, story func(w *world, dana, mo *person)) {
-	tier.Slow(t)
 	inWorld(t, 0, func(w *world) {
 		w.begin()
 		story(w, w.people[0], w.people[1])

@@ -1,3 +1,5 @@
+//go:build integration
+
 // The post-quantum key exchange would slow down thousands of handshakes.
 //
 //go:debug tlsmlkem=0
@@ -20,7 +22,6 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 var (
@@ -42,7 +43,6 @@ func TestMain(m *testing.M) {
 
 // The seeds cannot run in parallel, because each command changes the working directory.
 func TestYear(t *testing.T) {
-	tier.Slow(t)
 	from, to, _ := strings.Cut(*seeds, "-")
 	first, firstErr := strconv.Atoi(from)
 	last, lastErr := strconv.Atoi(cmp.Or(to, from))
@@ -71,7 +71,6 @@ func TestYear(t *testing.T) {
 
 // Some faults need a long history, so these years have all events. Each gets a process of its own, so that they run in parallel.
 func TestFullYears(t *testing.T) {
-	tier.Slow(t)
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

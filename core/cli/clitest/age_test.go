@@ -1,3 +1,5 @@
+//go:build integration
+
 package clitest
 
 import (
@@ -17,7 +19,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/badlink"
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/contrib/test/tier"
 	depotd "fleet.example/fleet/core/depot/server"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
@@ -53,7 +54,6 @@ func BenchmarkAge(b *testing.B) {
 }
 
 func TestCommandsDoNotSlowDownWithAge(t *testing.T) {
-	tier.Slow(t)
 	const days = 20
 	team := newAgedTeam(t, 2)
 	team.age(days, 2, 0)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package clitest
 
 import (
@@ -15,7 +17,6 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 // binaries is the directory of the tested programs: the real fleet, its helpers, and planed.
@@ -59,10 +60,8 @@ func TestMain(m *testing.M) {
 
 func TestScripts(t *testing.T) { runScripts(t, "testdata/script") }
 
-func TestSlowScripts(t *testing.T) {
-	tier.Slow(t)
-	runScripts(t, "testdata/slow")
-}
+// TestSmokeScripts runs the scripts for make test: one for each main subject.
+func TestSmokeScripts(t *testing.T) { runScripts(t, "testdata/smoke") }
 
 func runScripts(t *testing.T, dir string) {
 	path := programs.PathWithoutFleet(t)

@@ -1,10 +1,10 @@
+//go:build integration
+
 package clitest
 
 import (
 	"flag"
 	"testing"
-
-	"fleet.example/fleet/contrib/test/tier"
 )
 
 var trafficMachines = flag.Int("traffic-machines", 5000, "how many machines BenchmarkTraffic has")
@@ -35,7 +35,6 @@ func BenchmarkTraffic(b *testing.B) {
 }
 
 func TestListsAreCompressedAndOneMachineNeedsNoList(t *testing.T) {
-	tier.Slow(t)
 	team := newCountedTeam(t, 200)
 	all := team.fleet("ls --jsonl")
 	list := all.DownBytes - team.fleet("ls kiosk-1").DownBytes

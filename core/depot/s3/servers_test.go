@@ -32,9 +32,6 @@ type server struct {
 
 func needServer(t *testing.T, name, program string) *server {
 	tier.Slow(t)
-	if testing.Short() {
-		t.Skip("starts " + name)
-	}
 	t.Parallel()
 	path, _ := filepath.Abs(filepath.Join("../../../.cache", program, "bin", program))
 	if _, err := os.Stat(path); err != nil {

@@ -298,9 +298,6 @@ func TestRemovalThatIsDoneStaysDone(t *testing.T) { // R46
 }
 
 func playModels(t *testing.T, carrier string, plays int) {
-	if testing.Short() {
-		plays = 3
-	}
 	done := 0
 	for seed := range uint64(plays) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

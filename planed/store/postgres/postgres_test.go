@@ -1,3 +1,5 @@
+//go:build integration
+
 package postgres
 
 import (
@@ -8,7 +10,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/storetest"
@@ -57,7 +58,6 @@ func (f fixture) Crash(t *testing.T, s store.Store) {
 }
 
 func TestStorePassesSuite(t *testing.T) {
-	tier.Slow(t)
 	db, n := pgtest.NewServer(t, pgtest.Options{}), 0
 	storetest.Run(t, func(t *testing.T) storetest.Fixture {
 		n++

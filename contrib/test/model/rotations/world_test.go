@@ -1,3 +1,5 @@
+//go:build integration
+
 //go:debug tlsmlkem=0
 
 package rotations
@@ -23,7 +25,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/planeclient"
@@ -40,7 +41,6 @@ const stepsPerSeed = 10
 var regressionSeeds = []int{29, 258, 1595, 1697}
 
 func TestRotationsKeepMachinesAndRetireSecrets(t *testing.T) { // R20, R26, R27, R28
-	tier.Slow(t)
 	programs.IgnoreInstalled()
 	defer debug.SetGCPercent(debug.SetGCPercent(800))
 	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, regressionSeeds...), false) })

@@ -1,4 +1,6 @@
-package shim
+//go:build lint
+
+package layout
 
 import (
 	"os/exec"

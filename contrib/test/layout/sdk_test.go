@@ -1,4 +1,6 @@
-package sdk_test
+//go:build lint
+
+package layout
 
 import (
 	"os/exec"
