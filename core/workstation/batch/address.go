@@ -15,10 +15,11 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// fetchWithin limits the wait for one machine's address.
+// fetchWithin limits how long fleet waits to fetch one machine's encryption key over SSH.
 const fetchWithin = 30 * time.Second
 
-// findAddresses sets the address or the error of each addressee. It returns an error only after an interrupt.
+// findAddresses looks up the encryption key of each addressee's machine. It records a failure in that addressee's Err,
+// and returns an error only if ctx is canceled.
 func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) error {
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
@@ -32,8 +33,8 @@ func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) err
 	return ctx.Err()
 }
 
-// findAddress returns the address needed to send orders to a machine. If none is stored locally, it is fetched
-// over SSH, provided that the machine is linked.
+// findAddress returns the encryption key and audience that are needed to send a machine orders. If they are not stored
+// yet, it fetches them over SSH, or for a machine without a link, gets them from its admission.
 func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Address, error) {
 	if m.LeftOut != nil {
 		return order.Address{}, m.LeftOut
@@ -60,7 +61,7 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 	case known.Version != "":
 		return order.Address{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
 	}
-	// An old agent cannot print its order address, so suggest an update instead.
+	// An old agent cannot print its encryption key, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
 		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
@@ -71,18 +72,19 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 	}
 	missing := fault.New(fault.Refused, "no_address", "an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why).
 		WithSteps(remedy.Fix("run agentd id --audience on the machine, then run this on your workstation with the output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
-	if c.Plane.Team() != nil { // a colleague's computer usually has the address, which saves a visit
+	if c.Plane.Team() != nil { // a colleague's workstation usually has the key, which saves a trip to the machine
 		visit := missing.Steps()[0]
 		visit.Text = "only if that does not help, " + visit.Text
 		missing = missing.WithSteps(remedy.Fix("ask the user who admitted the machine to run", "team", "save", "--all"), visit)
-	} else if reports, _ := c.Client.Signers(ctx, []string{m.ID}); reports[m.ID].Team != nil { // without an answer, the visit remains
+	} else if reports, _ := c.Client.Signers(ctx, []string{m.ID}); reports[m.ID].Team != nil { // on an error, keep only the hint to fetch the key by hand
 		missing = missing.WithSteps(remedy.Look("the machine's team has its encryption key; to see how to join the team from this workstation", "overview")).AddSteps(missing.Steps()...)
 	}
 	return order.Address{}, c.Plane.Membership().OrPull(missing)
 }
 
-// fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
-// SSH account, host key and machine record (R5). After a failure, it returns "known" unchanged.
+// fetchAddress asks the agent for its encryption key over SSH, and stores it. The response can be trusted because the
+// connection verifies the machine's SSH account, host key and machine record (R5). On failure, it returns "known"
+// unchanged.
 func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known localstate.Address) (localstate.Address, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
 	defer cancel()
@@ -93,8 +95,8 @@ func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known local
 	return c.Plane.Machines().LearnAddress(m.ID, *id)
 }
 
-// unlessUnknown adds the hint to pull for a machine that the team's directory lacks. A colleague's new machine that has not
-// checked yet looks like an old one.
+// unlessUnknown adds a hint to run git pull to an "agent too old" error, if the machine is not in the team's directory.
+// It may be a machine that a colleague just added: until its first check-in, the plane reports it as too old.
 func (c *Client) unlessUnknown(m lookup.Machine, tooOld *fault.Error) *fault.Error {
 	if entry, _ := c.Plane.Entries().Get(m.ID); entry.ID != "" {
 		return tooOld

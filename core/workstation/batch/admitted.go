@@ -17,7 +17,8 @@ import (
 
 const codeNotJoined = "not_joined"
 
-// OpenAdmitted stores the address of a machine that was admitted in advance, if the machine has joined.
+// OpenAdmitted learns and stores the encryption key of a machine that was admitted in advance. It does nothing if the
+// machine has not joined yet.
 func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 	m := lookup.Machine{ID: machine}
 	known, err := f.Plane.Machines().Address(m.ID)
@@ -27,15 +28,18 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 	if err != nil && fault.Of(err).Code == codeNotJoined {
 		return nil
 	}
-	if err == nil && known.Value != "" { // a colleague has opened it
+	if err == nil && known.Value != "" { // the key is already known, perhaps from a colleague, so the secrets are no longer needed
 		return f.Plane.Admissions().Forget(m.ID)
 	}
 	return err
 }
 
-// openAdmitted gets the sealed address of a machine that this computer or its team admitted in advance, opens it and
-// stores it. Until a team's machine has joined, it returns the one-time address without storing it. For other machines,
-// and if the plane has no sealed address, it returns "known" unchanged.
+// openAdmitted returns the encryption key of a machine that this workstation or a colleague admitted in advance.
+//
+// When such a machine joins, it leaves its key at the plane, protected by secrets from the admission file so that the
+// plane can neither read nor replace it. openAdmitted fetches, verifies and stores that key. If a team's machine has
+// not joined yet, it returns the admission's one-time key instead, without storing it. If there is no admission, or the
+// plane has no key, it returns "known" unchanged.
 func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known localstate.Address) (localstate.Address, error) {
 	kept, err := f.Plane.Admissions().Get(m.ID)
 	if err != nil {
@@ -65,7 +69,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 		return known, nil
 	}
 	own, err := oneTime.OpenKeys(m.ID, row.SealedAddress)
-	if err != nil && !kept.Secret.Empty() { // the file has no one-time keys, or a released agent has skipped them
+	if err != nil && !kept.Secret.Empty() { // the admission had no one-time keys, or an older agent ignored them
 		own.Address, err = join.Opener(kept).OpenAddress(m.ID, row.SealedAddress)
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
@@ -91,8 +95,11 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	return known, f.Plane.Admissions().Forget(m.ID)
 }
 
-// markUnjoined clears what addressees seem to lack only because their machines have never checked. It leaves out the unused
-// admissions that can take no order, if the person has not named them and other machines remain.
+// markUnjoined corrects the plan for machines that were admitted but have never checked in. The plane knows nothing
+// about their agents and so reports them as too old, which markUnjoined undoes.
+//
+// Some of these machines cannot receive orders until they join. If a selector or a release chose them, it drops them
+// from the plan with a message, unless no machine would be left.
 func (p *Plan) markUnjoined(ctx context.Context) {
 	var unused []string
 	remaining := slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool {
@@ -118,8 +125,8 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 	}
 }
 
-// isNewcomer reports whether a machine that the plane counts as older has a one-time key or a signing key, which no older
-// agent has, and has not checked with such an agent.
+// isNewcomer reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
+// The evidence is that we have a one-time key or a signing key for it, which old agents do not support.
 func (c *Client) isNewcomer(ctx context.Context, machine string, address order.Address) bool {
 	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && address == oneTime.Address {
 		return true
@@ -127,6 +134,6 @@ func (c *Client) isNewcomer(ctx context.Context, machine string, address order.A
 	if key, err := c.Plane.Machines().Key(machine); err != nil || key == "" {
 		return false
 	}
-	row, err := c.Client.Machine(ctx, machine) // it may have checked since the plane's answer
+	row, err := c.Client.Machine(ctx, machine) // it may have checked in since the plane's last response
 	return err == nil && (row.Agent.Version == "" || slices.Contains(row.Agent.Answers, wire.FeatureReleases))
 }

@@ -16,10 +16,12 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// A retry from a record lends the person's key to what somebody else has written. It must therefore order nothing that the
-// record's signer could not order now, and must read no local file (R52).
+// When a user retries a colleague's batch, fleet takes the command from the team's record and signs it with the user's
+// key. That must not give the colleague extra rights. So the retry may contain only what the record's signer could
+// order now, and may not read any of the user's local files (R52).
 
-// adoptJob makes a job from the team's record ready for this person's signature. "submitter" is that of the batch.
+// adoptJob prepares a job from the team's record for this user to sign. It fails unless the record's signer is still
+// allowed to run the job. "submitter" is the user who submitted the batch.
 func (m *TeamRecords) adoptJob(p *localstate.Plane, job *Job, submitter string, from *teamRecord, now time.Time) error {
 	rights, err := m.readRights(p, from, job.Machines)
 	if err != nil {
@@ -49,11 +51,11 @@ func (m *TeamRecords) adoptJob(p *localstate.Plane, job *Job, submitter string, 
 	return nil
 }
 
-// signerRights is what the team's directory says today about the signer of a record.
+// signerRights holds the current rights of the key that signed a record, according to the team's directory.
 type signerRights struct {
 	key     *wire.Signer    // nil if the team has removed it
 	inTeam  map[string]bool // by the ID of the machine
-	outside []string        // the names of the machines on which the key does not count
+	outside []string        // the names of the machines to which the key has no access
 }
 
 func (m *TeamRecords) readRights(p *localstate.Plane, of *teamRecord, machines []lookup.Machine) (signerRights, error) {
@@ -82,7 +84,8 @@ func (m *TeamRecords) readRights(p *localstate.Plane, of *teamRecord, machines [
 	return rights, nil
 }
 
-// confine is Job.Confine for the signer of a record, who has rights only on the team's machines.
+// confine calls Job.Confine with the rights of the record's signer. It also fails if that key was removed, or has no
+// access to one of the job's machines.
 func (r signerRights) confine(job *Job, now time.Time) error {
 	if r.key == nil {
 		return errors.New("the key was removed from the team")
@@ -109,13 +112,14 @@ func quoteExact(argv []wire.Exact) string {
 	return printable.Shell(given...)
 }
 
-// Confine is orderspec.Work.Confine with the job's values.
+// Confine checks that the key "by" may run the job, and applies that key's limits to it (see orderspec.Work.Confine).
 func (j *Job) Confine(by wire.Signer, now time.Time) error {
 	return j.Work.Confine(by, j.Values.Env, j.Values.Input, now)
 }
 
-// useSharedFiles makes the job name the files of a record, and expire while the built-in depot has them. A bucket keeps
-// them for as long as its lifecycle rule says.
+// useSharedFiles makes the job reuse the files that were uploaded for a record. With the built-in depot, it shortens
+// the orders' lifetime so that they expire before the files do. It cannot do that for an S3 bucket, whose own lifecycle
+// rule decides when files are deleted.
 func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) error {
 	u := from.Upload
 	if u == nil {

@@ -11,8 +11,11 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// nameAuthors adds wire.AuthorVariable to the orders whose work another key has written. A limited key can set no
-// variable. It signs only work that it could have written, and so counts as the author.
+// nameAuthors sets wire.AuthorVariable in each order whose command was written by a key other than the signing key, as
+// in a retry of a colleague's batch.
+//
+// It does nothing if the signing key is limited to specific commands. Such a key may not set variables, and can only
+// sign commands that it could have written itself.
 func (p *Plan) nameAuthors(addressees []*Addressee) error {
 	team := p.by.Plane.Team()
 	if !team.Mode().HasChain() {
@@ -37,10 +40,12 @@ func (p *Plan) nameAuthors(addressees []*Addressee) error {
 	return nil
 }
 
-// author returns the fingerprint of the key that wrote the work of a record.
+// author returns the fingerprint of the key that wrote the record's command. That is the record's signer, unless the
+// record is for a retry of someone else's command.
 func (m *teamRecord) author() string { return cmp.Or(m.Author, m.key) }
 
-// AuthorOf returns the fingerprint of the key that wrote the work of an order that Recall has seen, or "" without a record.
+// AuthorOf returns the fingerprint of the key that wrote an order's command, or "" if the team has no record of it.
+// Call Recall with the order first.
 func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 	if found := m.ofOrder(o); found != nil {
 		return found.author()

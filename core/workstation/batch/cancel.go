@@ -12,15 +12,17 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Cancellation is the state of some orders after their waiting ones were cancelled.
+// Cancellation tracks the progress of fleet order cancel. The plane can cancel orders that are still waiting. An order
+// that a machine has already claimed keeps running unless the machine receives a signed stop request.
 type Cancellation struct {
 	Found     *Found
 	Cancelled int                // the orders that this command has cancelled
-	Claimed   []wire.OrderRecord // the latest records of the orders that went on
-	Unsent    map[string]error   // why a machine gets no stop
+	Claimed   []wire.OrderRecord // the orders that machines had already claimed, in their latest state
+	Unsent    map[string]error   // by machine ID, why no stop request was sent
 }
 
-// NewCancellation compares the orders before and after their waiting ones were cancelled.
+// NewCancellation compares the orders before and after CancelWaiting, to find which were cancelled and which are still
+// running.
 func NewCancellation(before, after *Found) *Cancellation {
 	s := &Cancellation{Found: after, Unsent: map[string]error{}}
 	hadEnded := map[string]bool{}
@@ -38,8 +40,8 @@ func NewCancellation(before, after *Found) *Cancellation {
 	return s
 }
 
-// SendStops sends a stop for each claimed order, and updates the cancellation. It returns the machines that have a stop and
-// are not silent.
+// SendStops sends a stop request for each order in of.Claimed, and records the outcome in "of". It returns the machines
+// that are worth waiting for: those whose request was submitted and that are not silent.
 func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lookup.Machine, err error) {
 	machines, err := c.Machines(of.Claimed)
 	if err != nil {
@@ -61,13 +63,15 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 	return stopping, nil
 }
 
-// Refused reports whether an order goes on, because its stop was not sent or its machine has refused it.
+// Refused reports whether an order will keep running, because its stop request could not be sent or the machine
+// rejected it.
 func (s *Cancellation) Refused(o wire.OrderRecord) bool {
 	obeyed := o.Stop == "" || o.Stop == wire.StopSent || o.Stop == wire.StopAccepted
 	return !wire.OrderEnded(o.State) && (s.Unsent[o.Machine] != nil || !obeyed)
 }
 
-// Verdict returns an error unless all orders have ended. "stopped" says that the person gave --running.
+// Verdict returns an error unless all the orders have ended. "stopped" is true if the user passed --running, so that
+// stop requests were sent.
 func (s *Cancellation) Verdict(stopped bool) error {
 	var open, refused, undoing int
 	var askSigner remedy.Step
@@ -109,7 +113,8 @@ func (s *Cancellation) Verdict(stopped bool) error {
 // IsConflict reports whether the plane has refused to cancel an order because its machine has claimed it.
 func IsConflict(err error) bool { return err != nil && fault.Of(err).Code == wire.CodeConflict }
 
-// CancelWaiting cancels the orders that wait. It is no error if a machine has claimed its order meanwhile.
+// CancelWaiting cancels the orders that no machine has claimed yet. It is not an error if a machine claims its order in
+// the meantime.
 func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
 	if found.Batch != nil && !found.Single() {
 		_, err := f.Client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)

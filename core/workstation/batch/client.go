@@ -12,46 +12,49 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Printer tells a person what happens. Its methods are safe for concurrent use.
+// Printer reports progress to the user. Its methods are safe for concurrent use.
 type Printer interface {
-	// Notef prints a line that the person must see.
+	// Notef prints a message that the user should always see.
 	Notef(format string, args ...any)
-	// Verbosef prints a line only for a person who has asked for details.
+	// Verbosef prints a message only in verbose mode.
 	Verbosef(format string, args ...any)
-	// NameFailures gets the machines that can have no order, before anything is signed. It reports whether it has printed
-	// their errors.
+	// NameFailures is called before anything is signed, with the machines for which no order can be created. It reports
+	// whether it printed their errors.
 	NameFailures(failed []Member) (printed bool)
 }
 
-// Agents reaches the agents of linked machines. Its method is safe for concurrent use.
+// Agents connects to the agents of machines that have an SSH link. Its method is safe for concurrent use.
 type Agents interface {
 	Identity(ctx context.Context, m lookup.Machine) (*wire.Identity, error)
 }
 
-// Client submits, retries and cancels the batches of one command. It closes nothing that it is given, and is not safe for
-// concurrent use.
+// Client submits, retries and cancels batches for one command. The caller remains responsible for closing the key, the
+// depot and the plane client. A Client is not safe for concurrent use.
 type Client struct {
 	*Finder
 	Key   Key
-	Depot *localstate.Depot // nil if the person has not chosen one
-	Dirs  localstate.Dirs   // remembers how a bucket takes uploads
-	// DepotClient returns the client of the depot for meetings.
+	Depot *localstate.Depot // nil if the user has not chosen one
+	Dirs  localstate.Dirs   // caches whether an S3 bucket takes POST or PUT
+	// DepotClient returns a client for the depot that relays connections.
 	DepotClient func(depot.Location) *depot.Client
-	Agents      Agents // fetches missing addresses
-	// WarnsOfKey is set for a job, where no person notices that the key's time runs out. The warning clears it.
+	Agents      Agents // fetches missing encryption keys
+	// WarnsOfKey enables a warning when the signing key is about to expire. It is set for unattended jobs, where nobody
+	// would notice otherwise. The Client clears it after warning once.
 	WarnsOfKey bool
-	// Urgent is set by a command that must work on a full depot: see depot.Need.
+	// Urgent is set by a command that must work even when the depot is full (see depot.Need).
 	Urgent bool
-	// DryRun is set by a command that only plans. Prepare then removes nothing.
+	// DryRun stops Prepare from deleting old records and unneeded files.
 	DryRun bool
-	// SkipsCache is set by a command that must see the documents of releases as the depot has them.
+	// SkipsCache makes the command read releases from the depot rather than from the local cache.
 	SkipsCache bool
-	// AssumedLabels replaces the signed labels of the machines with these IDs, in a dry run of fleet label.
+	// AssumedLabels overrides the team's signed labels, by machine ID. A dry run of fleet label uses it to preview the
+	// effect of new labels.
 	AssumedLabels map[string]map[string]string
 
-	room     depot.Reservation // the last one that was made, or nil
+	room     depot.Reservation // the last depot reservation, or nil
 	roomNeed depot.Need
-	// lacksList is set once the depot or a machine has shown a list of the team that this computer lacks.
+	// lacksList is set if the depot or a machine has a member list that this workstation is missing. That list may
+	// remove a member, so the Client then encrypts nothing for the team.
 	lacksList bool
 }
 
@@ -64,7 +67,8 @@ func (c *Client) Submit(ctx context.Context, request Request) ([]Member, error) 
 	return c.Send(ctx, plan)
 }
 
-// Send is like Plan.Send, but first names the machines that can have no order. It returns all machines, sorted by name.
+// Send is like Plan.Send, but first reports the machines for which no order can be created. It returns every machine of
+// the plan, sorted by name.
 func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 	var failed []Member
 	failedEarly := map[*Addressee]bool{}

@@ -1,23 +1,28 @@
-// Package batch decides what the commands do with orders. It turns commands and machines into signed, encrypted orders,
-// and hands them to the plane as a batch. It also finds, retries, cancels and stops them.
+// Package batch turns a command and a set of machines into signed, encrypted orders, and submits them to the plane as a
+// batch. It also finds, retries, cancels and stops orders.
 //
 // # Invariants
 //
-//   - Nothing is signed before every address is known or has failed, and before fleet knows which agents understand the
-//     orders. Nothing is sent before everything is signed. A refusal or an untouched key therefore submits nothing.
-//   - The address of a machine never comes from the plane (R37). The plane only says which agents are older. If it
-//     lies, a machine refuses its order, or gets a form of it that does the same.
-//   - The local record is written before the first request, so that it survives a killed fleet. It is corrected
-//     afterwards, because a refused ID may belong to another command.
-//   - An order for an older agent has no depot. If the depot fails, an order without files is submitted without it.
-//   - A team with a chain and a depot remembers each job. teamrecord.go has the format and its invariants.
-//   - Work never chooses a file of this computer, because it can come from another key. work.go has the types.
-//   - Every order that the plane sends passes through Results, which verifies the machine's signature (R48).
+//   - fleet signs nothing until it has looked up every machine's encryption key and knows which agents support the orders.
+//     It sends nothing until every order is signed. So if the user declines, or never touches the security key, nothing is
+//     submitted.
+//   - fleet never takes a machine's encryption key or audience on the plane's word (R37). Otherwise the plane could
+//     substitute its own key and read the orders.
+//   - fleet does believe the plane about which agents are old. A lie there is harmless: the machine either refuses its
+//     order, or gets an older form of it with the same effect.
+//   - The local record of a batch is written before the first order is sent, so that it exists even if fleet is killed. It is
+//     corrected afterward, because the plane may refuse an order whose ID already belongs to a different command.
+//   - Orders for agents that predate batches never use the depot. If the depot is unavailable, orders that transfer no files
+//     are still submitted, and their output stays on the machines.
+//   - In a team with a chain and a depot, each Job is also recorded in the depot, so that colleagues can see and retry it.
+//     See teamrecord.go.
+//   - A stored command can never make fleet read a local file, because someone else may have written it. See work.go.
+//   - Every order that the plane returns passes through Results, which verifies the machine's signature (R48).
 //
-// A command reads first, then decides, and then signs and sends. The decisions need no plane, depot or key: older.go says
-// what an older program cannot get, text.go what an order contains, retrychoice.go which machines a retry orders, and
-// adopt.go what a colleague's key may have repeated.
+// A command first reads, then decides, and then signs and sends. The decisions need no plane, depot or key: older.go decides
+// what an old agent or plane cannot handle, text.go what an order contains, retrychoice.go which machines a retry covers,
+// and adopt.go which of a colleague's commands may be retried.
 //
-// The package must not know a command line, and opens no SSH connection itself. It takes values, returns values, and reports
-// through a Printer. Package batchcmd makes a Client for a command, and package follow waits for the results.
+// This package must not depend on the command line, and opens no SSH connections itself. It prints only through a Printer.
+// Package batchcmd creates a Client for a command, and package follow waits for the results.
 package batch

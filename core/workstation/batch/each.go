@@ -25,28 +25,32 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// An entry of --each is chosen by the name under which this computer or its team knows a machine, or by a signed label,
-// and is sealed for that machine alone. The plane's name only has to agree, so a plane cannot move an entry.
+// --each DIR sends each machine its own file from DIR, often a secret. fleet picks the file by the machine's name or a
+// signed label, and encrypts it for that machine only.
+//
+// The name comes from this workstation or its team. The plane's name for the machine must match, but is never used to
+// pick the file. So a compromised plane cannot redirect a secret by renaming a machine.
 
-// EachSource returns the entry of a machine.
+// EachSource returns the encrypted per-machine file (--each) for one machine.
 type EachSource func(EachReceiver) (*wire.OrderEach, error)
 
-// EachReceiver is a machine that asks for its entry.
+// EachReceiver describes the machine for which an EachSource must produce a file.
 type EachReceiver struct {
 	Name    string
 	Labels  map[string]string // as the team has signed them
 	Address order.Address
-	// OneTime is the address of the machine's admission, if the team still has it.
+	// OneTime is the one-time encryption key from the machine's admission file, if the team still records it.
 	OneTime order.Address
-	// Unjoined is set if the address is that of an admission, and the person has not accepted that. A source returns it
-	// instead of sealing an entry.
+	// Unjoined is set if the machine has not joined yet and the user did not pass --with-each. Address is then the
+	// admission's key, which anyone with the admission file has. A source must return this error instead of encrypting
+	// a file for that key.
 	Unjoined error
 }
 
-// EachDir is the directory of --each.
+// EachDir is the path of the directory that was given with --each.
 type EachDir string
 
-// Name returns the name under which an entry arrives.
+// Name checks the directory and returns its base name. Each machine receives its file under that name.
 func (d EachDir) Name() (wire.Exact, error) {
 	whole, err := filepath.Abs(string(d))
 	if err != nil {
@@ -69,7 +73,8 @@ func (d EachDir) IsIn(path string) bool {
 	return err == nil && filepath.IsLocal(below)
 }
 
-// maxEachArchive leaves room in wire.MaxOrderEach for the encryption.
+// maxEachArchive is the size limit of a per-machine file's archive. It is slightly below wire.MaxOrderEach, because
+// encryption adds some bytes.
 const maxEachArchive = wire.MaxOrderEach - 1<<10
 
 var errEachTooLarge = fmt.Errorf("it is larger than %d KiB; send large files with --file", maxEachArchive>>10)
@@ -85,7 +90,8 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Archive packs the entry of a machine or a label under the name "as".
+// Archive packs one per-machine file or directory, renaming it to "as". "machine" is its name in d: a machine's name or
+// a label such as site=moor.
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if !d.has(machine) {
@@ -104,7 +110,7 @@ func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	return archive.data, nil
 }
 
-// Source reads the entries from the directory.
+// Source returns an EachSource that reads the per-machine files from d, and delivers each under the name "as".
 func (d EachDir) Source(as wire.Exact) EachSource {
 	return func(to EachReceiver) (*wire.OrderEach, error) {
 		if to.Unjoined != nil {
@@ -124,14 +130,16 @@ func (d EachDir) Source(as wire.Exact) EachSource {
 	}
 }
 
-// SealEach encrypts an entry for its machine.
+// SealEach encrypts the archive of a per-machine file with its machine's encryption key.
 func SealEach(as wire.Exact, archive []byte, digest string, address order.Address) (*wire.OrderEach, error) {
 	sealed, err := depot.Seal([]string{address.Recipient}, archive)
 	return &wire.OrderEach{Name: as, Digest: digest, Sealed: sealed}, err
 }
 
-// addEach gives each addressee its entry, or an error. A machine whose entry is withheld has not failed, so it is
-// only named, and leaves the plan.
+// addEach attaches each machine's per-machine file, or sets its Err.
+//
+// A machine that must not receive secrets yet, because it is unconfirmed or has not joined, does not count as failed.
+// addEach reports it and moves it to p.Withheld, unless that would leave the plan empty.
 func (p *Plan) addEach() {
 	var withheld []*Addressee
 	for _, a := range withoutError(p.Addressees) {
@@ -148,7 +156,8 @@ func (p *Plan) addEach() {
 	}
 }
 
-// addSecrets sets the addressee's entry. It returns an error if the machine must not get that entry, or the job's variables.
+// addSecrets attaches the addressee's per-machine file, if the job has one. It returns an error if the machine must not
+// receive that file, or the job's secret variables.
 func (c *Client) addSecrets(a *Addressee) error {
 	switch {
 	case a.job.Each != nil:
@@ -172,10 +181,11 @@ func checkConfirmed(labels map[string]string, flag string) error {
 		WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
 }
 
-// wordsInHint is how many folded names a hint has at most.
+// wordsInHint limits how many machine names or ranges, such as web[1-9], appear in one hint.
 const wordsInHint = 8
 
-// nameInHints replaces the word MACHINE in the addressees' hints, so that one command helps all machines with the same cause.
+// nameInHints replaces the placeholder MACHINE in the addressees' hints with the names of all machines that have the
+// same error, so that one command fixes them all.
 func nameInHints(addressees []*Addressee) {
 	byCause := map[string][]*Addressee{}
 	for _, a := range addressees {
@@ -216,7 +226,8 @@ func noteWithheld(progress Printer, addressees []*Addressee) {
 	}
 }
 
-// ReceiverOf returns an error if a machine must get no entry, because somebody else could be in its place.
+// ReceiverOf describes a machine for an EachSource. It returns an error if the machine's identity is in doubt: it is
+// unconfirmed, or its name is ambiguous or differs at the plane. "withEach" is true if the user passed --with-each.
 func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bool) (EachReceiver, error) {
 	p := c.Plane
 	to := EachReceiver{Address: address}
@@ -239,13 +250,14 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 	return to, err
 }
 
-// knownName returns the name that chooses a machine's entry.
+// knownName returns the name that selects a machine's per-machine file. It fails unless this workstation and the plane
+// agree on the name, and no other machine in the team has it.
 func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 	known, err := p.Machines().Address(m.ID)
 	if err != nil {
 		return "", err
 	}
-	if known.Name == "" && m.Link != nil && !p.Team().Mode().HasChain() { // a team says which names of links are confirmed
+	if known.Name == "" && m.Link != nil && !p.Team().Mode().HasChain() { // with a chain, only the team's signed name is trusted, not the link's
 		known.Name = m.Link.Name
 	}
 	if known.Name == "" || known.Name != m.Name {
@@ -256,7 +268,7 @@ func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 	return known.Name, p.Entries().CheckNameIsFree(m.ID, known.Name)
 }
 
-// Choose is orderspec.ChooseEntry for the entries in the directory.
+// Choose returns the name of the file in d that a machine should receive (see orderspec.ChooseEntry).
 func (d EachDir) Choose(machine string, labels map[string]string) (string, error) {
 	return orderspec.ChooseEntry(machine, labels, d.has)
 }

@@ -19,15 +19,15 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// shipment is the upload that the orders of one job name.
+// shipment links a job to the upload that holds its --file files.
 type shipment struct {
 	*Upload
 	job   *Job
 	fresh bool // no earlier submission has used it
 }
 
-// filesFor returns what the orders of a job say about its files, and records their digest. It uploads the files only if
-// a machine lacks its order, and the depot does not have them from an earlier submission of the batch.
+// filesFor returns the depot location of a job's --file files, and stores their digest in the job. It skips the upload
+// if the plane already has all the orders, or if an earlier submission of this batch uploaded the same files.
 func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, addressees []*Addressee) (*wire.OrderFiles, error) {
 	if job.KeptFiles != nil {
 		return job.KeptFiles(ctx, room)
@@ -50,7 +50,7 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, a
 			return nil, err
 		}
 	}
-	if repeated { // the plane compares only wire.OrderDepot.Content, and keeps the orders that it has
+	if repeated { // the plane keeps its existing orders and only compares digests, so no upload is needed
 		return &wire.OrderFiles{SHA256: job.Work.FilesSHA256}, nil
 	}
 	for _, u := range earlier {
@@ -62,7 +62,7 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, a
 	return p.sendFiles(ctx, room, job)
 }
 
-// allSubmitted reports whether the plane has the order of each addressee.
+// allSubmitted reports whether the plane already has every addressee's order.
 func (p *Plan) allSubmitted(ctx context.Context, addressees []*Addressee) (bool, error) {
 	has := map[string]bool{}
 	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: addressees[0].order.ID}, func(o wire.OrderRecord, _ int) error {
@@ -72,7 +72,8 @@ func (p *Plan) allSubmitted(ctx context.Context, addressees []*Addressee) (bool,
 	return !slices.ContainsFunc(addressees, func(a *Addressee) bool { return !has[a.ID] }), err
 }
 
-// lastingUploads returns the complete uploads of the batch that can serve an order with this expiry time.
+// lastingUploads returns this batch's earlier uploads that are complete, and that will stay in the depot long enough
+// for an order that expires at the given time.
 func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload {
 	list := slices.DeleteFunc(p.by.Store.Uploads(p.by.Depot), func(u *Upload) bool {
 		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until, time.Now()))
@@ -80,11 +81,12 @@ func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload 
 	if len(list) == 0 {
 		return nil
 	}
-	who, err := p.by.Client.Whoami(ctx) // a token can act for another person, whose batch has the same ID
+	who, err := p.by.Client.Whoami(ctx) // a token may act for another user, who may have a batch with the same ID
 	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.Person, who.Name) })
 }
 
-// keepDigest records the digest of the files. In a retry, they must have the recorded digest.
+// keepDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and keepDigest fails if
+// the files have changed since.
 func keepDigest(work *orderspec.Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
 		return fault.Usagef("the batch's files have changed").WithSteps(remedy.Fix("to send different files, submit a new batch"))
@@ -93,7 +95,8 @@ func keepDigest(work *orderspec.Work, digest string) error {
 	return nil
 }
 
-// recordingRoom records an upload before its first byte, so that a later command can free what a crash has left.
+// recordingRoom wraps a depot reservation so that an upload is recorded locally before any data is sent. If fleet
+// crashes midway, a later command can then delete the partial upload.
 type recordingRoom struct {
 	depot.Reservation
 	store  *Store
@@ -115,7 +118,7 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
 	archive, done := Archive(job.Files)
 	defer done()
-	// Compression came to agents together with releases.
+	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
 	tooOld := func(a *Addressee) bool { return a.Lacks(wire.FeatureReleases) }
 	compress := p.keepsAbout && !slices.ContainsFunc(p.Addressees, tooOld)
 	files, err := depot.SendFiles(ctx, recordingRoom{room, c.Store, u}, c.Depot.Route, archive, compress)
@@ -124,17 +127,18 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	}
 	u.Files = files
 	if err := c.Store.keepUpload(u); err != nil && c.Store.dropUpload(u) != nil {
-		return nil, err // the first record says that no order needs the files
+		return nil, err // the stored record still says "incomplete", so a later command would delete the files
 	}
 	return files, keepDigest(&job.Work, files.SHA256)
 }
 
-// settleUploads ends a submission, with any result. It records which uploads are in orders, and frees the others.
+// settleUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may
+// refer to, and deletes the new uploads that no order uses.
 func (p *Plan) settleUploads(ctx context.Context) {
 	c := p.by
 	for _, sent := range p.shipments {
 		accepted := 0
-		unsure := false // the plane may have orders without having said so
+		unsure := false // a response was lost, so the plane may have accepted orders
 		for _, a := range p.Addressees {
 			if a.job != sent.job {
 				continue
@@ -158,7 +162,7 @@ func (p *Plan) settleUploads(ctx context.Context) {
 	}
 }
 
-// Archive returns the archive of the files, for an upload. The caller must call done().
+// Archive streams the files as an archive for uploading. The caller must call done when it has finished reading.
 func Archive(files LocalFiles) (archive io.Reader, done func()) {
 	collectAsUsual := depot.CollectEarly()
 	reader, writer := io.Pipe()
@@ -171,7 +175,7 @@ func Archive(files LocalFiles) (archive io.Reader, done func()) {
 	}
 }
 
-// FilesDigest returns the value of Work.FilesSHA256 for the files.
+// FilesDigest returns the SHA-256 of the files' archive, for Work.FilesSHA256.
 func FilesDigest(files LocalFiles) (string, error) {
 	digest := sha256.New()
 	if err := packFiles(digest, files); err != nil {

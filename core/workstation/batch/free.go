@@ -15,34 +15,37 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Neither the plane nor the depot knows which files belong to a batch, so the computer that has uploaded them frees them.
-// It does so only if no order can need them:
+// Neither the plane nor the depot knows which uploaded files belong to which batch. So the workstation that uploaded them
+// deletes ("frees") them, once no order can need them. These rules make that safe:
 //
-//   - A submission holds Store.useUploads from before it chooses an upload until the plane has answered.
-//   - An upload that is not complete is in no order.
-//   - A complete one is freed only if the plane shows the whole batch, and all of its orders have ended.
+//   - A submission holds the Store.useUploads lock from before it picks an upload until the plane responds, so that no
+//     other command frees the upload in between.
+//   - Orders refer only to complete uploads, so an incomplete one can always be freed.
+//   - A complete upload is freed only if the plane returns the whole batch, and all its orders have ended.
 //
-// A colleague frees them with the receipt in the team's record, on the last of these conditions.
+// Under that last condition, a colleague can also free the files, using the receipt in the team's record.
 //
-// After any doubt or failure, the files stay until they expire.
+// If anything is unclear or fails, the files stay until they expire.
 
 // freeWithin limits the time that a command spends on freeing files.
 const freeWithin = 10 * time.Second
 
-// FreeFiles frees the files of the batches that need no retry. "only" names one batch, or is empty.
+// FreeFiles deletes from the depot the files that this workstation uploaded for batches that will not need a retry. If
+// "only" is not empty, it considers only that batch.
 func (f *Finder) FreeFiles(ctx context.Context, d *localstate.Depot, only string) error {
 	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isReplaced(ctx, b, nil) }
 	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, finished)
 	return err
 }
 
-// FreeTeamFiles is like FreeFiles, for the files that the team's other computers have uploaded.
+// FreeTeamFiles is like FreeFiles, but finds the files through the team's records, so it also covers uploads from other
+// workstations.
 func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	shared := f.TeamRecords(d)
 	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
 		return nil
 	}
-	shared.progress = quietPrinter{f.Progress} // a job can read only its own records
+	shared.progress = quietPrinter{f.Progress} // a limited key cannot decrypt others' records, so do not warn about them
 	ids, err := shared.loadUploads(ctx)
 	if errors.Is(err, depot.ErrNoShelf) {
 		return nil
@@ -62,7 +65,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	return err
 }
 
-// quietPrinter turns notes into details.
+// quietPrinter prints all messages only in verbose mode.
 type quietPrinter struct{ Printer }
 
 func (p quietPrinter) Notef(format string, args ...any) { p.Verbosef(format, args...) }
@@ -71,7 +74,8 @@ func (m *TeamRecords) hasFilesOf(ctx context.Context, record *teamRecord) bool {
 	return record.Upload != nil && record.Upload.Slot != "" && m.depot.Has(ctx, record.Upload.Files.Index)
 }
 
-// withStoredFiles returns the loaded batches whose files are still in the depot. Most records outlast their files by weeks.
+// withStoredFiles returns those of the batches whose files are still in the depot. Records usually outlive their files
+// by weeks, so this saves asking the plane about most batches. The records must be loaded already.
 func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []string {
 	stored := make([]string, len(batches))
 	var group errgroup.Group
@@ -88,8 +92,8 @@ func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []s
 	return slices.DeleteFunc(stored, func(id string) bool { return !wire.IsOrderID(id) })
 }
 
-// isReplaced reports whether a batch has ended, and a later order has replaced each of its orders that has not succeeded.
-// "shared" can be nil.
+// isReplaced reports whether a batch has ended and nobody would retry it, because each unsuccessful order was
+// superseded by a later one (--replaces) or its machine was deleted. "shared" can be nil.
 func (f *Finder) isReplaced(ctx context.Context, b wire.Batch, shared *TeamRecords) bool {
 	if b.EndedAt == nil {
 		return false
@@ -101,8 +105,9 @@ func (f *Finder) isReplaced(ctx context.Context, b wire.Batch, shared *TeamRecor
 	return err == nil && len(orders) >= b.Size && !slices.ContainsFunc(orders, mayBeRetried)
 }
 
-// hasSuccessor reports whether an order's signer has sent its machine a later batch with the same --replaces. The plane
-// marks only waiting orders as replaced, and not those that had failed or expired.
+// hasSuccessor reports whether the key that signed an order later sent the same machine another batch with the same
+// --replaces value. This needs the team's records, because the plane marks only waiting orders as replaced, not failed
+// or expired ones.
 func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 	own := m.ofOrder(o)
 	if own == nil || own.Work.Replaces == "" {
@@ -119,7 +124,8 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 	return false
 }
 
-// freeRecorded frees the files in the records of a batch that has ended, and returns their number.
+// freeRecorded deletes the uploads that the team's records list for a batch, if all its orders have ended. It returns
+// how many uploads it deleted.
 func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.Batch) (freed int, err error) {
 	builtIn, isBuiltIn := shared.depot.BuiltIn()
 	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
@@ -148,7 +154,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 	return freed, nil
 }
 
-// freeOfColleague frees the files that another computer has uploaded for a batch, if it has ended by now.
+// freeOfColleague deletes the files that another workstation uploaded for a batch, if the batch has ended.
 func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int, err error) {
 	shared := c.TeamRecords(c.Depot)
 	if shared == nil {
@@ -166,7 +172,9 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 	return freed, err
 }
 
-// needsNoRetry does not count a team's cancelled batch, because a colleague has no other copy of its files.
+// needsNoRetry reports whether a batch's files can be deleted because nobody will retry it. Outside a team, that
+// includes cancelled orders. In a team, every order must have succeeded, because a colleague who retries the batch has
+// no other copy of the files.
 func (f *Finder) needsNoRetry(b wire.Batch) bool {
 	if f.Plane.Team().Mode().HasChain() {
 		return b.State == wire.BatchDone && b.Counts.Succeeded == b.Counts.All
@@ -174,16 +182,19 @@ func (f *Finder) needsNoRetry(b wire.Batch) bool {
 	return b.State == wire.BatchCancelled || (b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All)
 }
 
-// TryToFree is FreeFiles with the client's depot, for a command that has another purpose.
+// TryToFree calls FreeFiles as a side task of another command, and reports errors only in verbose mode.
 func (c *Client) TryToFree(ctx context.Context, only string) {
 	if err := c.FreeFiles(ctx, c.Depot, only); err != nil {
 		c.Progress.Verbosef("cannot delete files from the depot: %v", err)
 	}
 }
 
-// FreeCancelled frees the files of a batch that the person has cancelled, if all of its orders have ended. That includes
-// a batch that has failed. In a team, the batch must have ended before this command. It returns the number of uploads
-// that it has freed for a whole batch.
+// FreeCancelled deletes a batch's files after fleet order cancel, provided that all its orders have ended, even if some
+// failed.
+//
+// In a team, it deletes them only if the batch had already ended before this command. So cancelling a running batch
+// leaves the files for a colleague's retry, and cancelling it again deletes them. The result is the number of deleted
+// uploads, and is 0 if "found" is not a whole batch.
 func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, err error) {
 	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil
@@ -204,7 +215,8 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 	return freed, err
 }
 
-// freeUploads frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.
+// freeUploads deletes each selected upload that is incomplete, or whose batch has ended and satisfies "finished". It
+// returns how many it deleted. d may be nil.
 func (f *Finder) freeUploads(ctx context.Context, d *localstate.Depot, selected func(*Upload) bool, finished func(context.Context, wire.Batch) bool) (freed int, err error) {
 	builtIn, isBuiltIn := d.BuiltIn()
 	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
@@ -237,7 +249,7 @@ func (f *Finder) freeUploads(ctx context.Context, d *localstate.Depot, selected 
 }
 
 func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) error {
-	if u.Files != nil { // if the answer is lost, no later order may rely on the files
+	if u.Files != nil { // mark it unusable first, in case the depot deletes it but the response is lost
 		u.Files = nil
 		if err := store.keepUpload(u); err != nil {
 			return err

@@ -11,11 +11,11 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// maxAskedForKeyEnd is for how many machines fleet reads until when they accept a job's key.
+// maxAskedForKeyEnd limits how many machines' reports keyEnd reads to find out when a key expires.
 const maxAskedForKeyEnd = 100
 
-// warnOfKeyEnd warns a job in the last two weeks of its key, and afterwards. A job that does not wait for its orders would
-// never see that the machines refuse them.
+// warnOfKeyEnd warns if the signing key expires within two weeks or has already expired. An unattended job that does
+// not wait for results would otherwise never notice that the machines refuse its orders.
 func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now time.Time) {
 	if !c.WarnsOfKey {
 		return
@@ -34,8 +34,9 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 		fingerprint, printable.Time(until), renew)
 }
 
-// keyEnd returns when the first machine stops accepting a key, and the command that has set this time. The time is zero if
-// the key has no end, or if fleet cannot tell.
+// keyEnd returns when a key expires, and which command set that time. It uses the member list, or for a key outside the
+// team, the earliest expiry that the machines report. The time is zero if the key never expires, or if fleet cannot
+// tell.
 func (c *Client) keyEnd(ctx context.Context, fingerprint string, addressees []*Addressee) (until time.Time, setBy string) {
 	if inForce, _ := c.Plane.Lists().InForce(); inForce != nil {
 		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {

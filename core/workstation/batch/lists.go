@@ -9,21 +9,27 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Each order brings the team's lists that its machine may lack (R49). They stand before the signature's armor, where an
-// agent that knows no chain skips them. The plane cannot take them out, because they are encrypted with the order.
+// Every order carries the team's member lists that its machine may be missing, so that the machine learns of a removal
+// with the next order that it gets (R49).
+//
+// The lists go just before the armored signature, where older agents ignore them. They are encrypted together with the
+// order, so the plane cannot strip them.
 
 const (
-	// fewLists is the size in bytes up to which an order brings all lists, without a question to the plane.
+	// fewLists is the size, in bytes, up to which an order simply carries all member lists. Above it, fleet asks the
+	// plane which list each machine already has.
 	fewLists = 16 << 10
-	// envelopeRoom is the number of bytes that a sealed order needs beside its text, its signature and the lists.
+	// envelopeRoom is the overhead, in bytes, of an encrypted order beyond its text, signature and member lists.
 	envelopeRoom = 2 << 10
-	// maxListsOfUpdate is the size in bytes above which an order that updates the agent names no list. An agent that
-	// knows no steps would refuse it, and could then never learn them.
+	// maxListsOfUpdate is the most member list data, in bytes, that an order to update the agent carries. Above it, the
+	// order carries none. An old agent cannot receive a long chain in pieces, so it would refuse the very order that
+	// upgrades it.
 	maxListsOfUpdate = wire.MaxSealedOrder - 64<<10
 )
 
-// addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
-// false report makes the machine refuse the order.
+// addLists chooses the member lists to attach to each order. It omits those that the plane says the machine already
+// has. The plane gains nothing by lying: the order still names the current list, so a machine that is missing part of
+// the chain refuses it.
 func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	inForce, err := p.by.Plane.Lists().Deliverable()
 	if inForce == nil {
@@ -63,15 +69,16 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	return nil
 }
 
-// needsLatestList reports whether an order has a version or a colleague's work. A list that this computer lacks may
-// have removed the author. The person's own orders need no such list.
+// needsLatestList reports whether an order contains a command that someone else may have written: a release version or
+// a colleague's batch. Before signing it, fleet must be sure that it has the latest member list, which may have removed
+// the author.
 func (p *Plan) needsLatestList(a *Addressee) bool {
 	isOfColleague := a.job.Author != "" && a.job.Author != p.by.Plane.Login().Key()
 	return a.order.Release != nil || isOfColleague
 }
 
-// withLists returns the signature with the update before it. If the order has no room for all lists, it leaves out the
-// earliest ones, and then the history and the additions.
+// withLists prepends the member lists to an order's signature. If they would make the order too large, it drops the
+// oldest lists first, then the summary of earlier lists, and finally the keys that members added.
 func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	if update == nil {
 		return signature
@@ -80,7 +87,7 @@ func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	u := *update
 	kept := 0
 	if len(u.History.Lists) > 0 {
-		kept = 1 // a pin needs the first list
+		kept = 1 // a shortened chain must still include the team's first list
 	}
 	for u.Size() > room && len(u.Lists) > 2*kept {
 		u.Lists = slices.Concat(u.Lists[:kept], u.Lists[kept+(len(u.Lists)-kept+7)/8:])

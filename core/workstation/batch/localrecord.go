@@ -9,16 +9,17 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// pendingRecord is the local record of one job while the plane's answers can change it.
+// pendingRecord is a job's local record during submission, while the plane's responses may still change it.
 type pendingRecord struct {
 	*LocalRecord
 	addressees []*Addressee
-	// taken has the machines for which an earlier record claims the same order. That record stays right unless the plane
-	// accepts the new order.
+	// taken holds the machines for which an earlier record already has an order with the same ID. The plane may keep
+	// that earlier order, so this record claims such a machine only after the plane accepts the new one.
 	taken map[string]bool
 }
 
-// keepRecords writes the record of each job, as it will be if the plane accepts all orders.
+// keepRecords writes each job's local record before the orders are sent, assuming that the plane will accept them all.
+// correctRecords fixes it afterward.
 func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 	plane := p.by.Plane
 	earlier := p.by.Store.Records()
@@ -48,14 +49,14 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 	return records
 }
 
-// correctRecords rewrites the records that the plane's answers contradict.
+// correctRecords rewrites the local records to match the orders that the plane accepted, or may have accepted.
 func (p *Plan) correctRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
 		r.splitMachines(func(a *Addressee) bool { return a.Order.ID != "" || (a.lost && !r.taken[a.ID]) })
 		for _, a := range r.addressees {
 			if a.Order.ID != "" {
-				r.Submitter = a.Order.Submitter // a token may act for another person than the one who logged in
+				r.Submitter = a.Order.Submitter // a token may act for another user than the one who logged in
 			}
 		}
 		if r.Submitter != before.Submitter || !slices.Equal(r.Machines, before.Machines) {
@@ -64,7 +65,7 @@ func (p *Plan) correctRecords(records []*pendingRecord) {
 	}
 }
 
-// splitMachines divides the machines into those that have the order and those that were missed.
+// splitMachines sorts the record's machines into r.Machines, which have the order, and r.Missed, which do not.
 func (r *pendingRecord) splitMachines(hasOrder func(*Addressee) bool) {
 	r.Machines = nil
 	r.Missed = nil

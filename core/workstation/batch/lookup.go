@@ -20,7 +20,7 @@ import (
 // IDForm describes a valid ID of an order or a batch.
 const IDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
 
-// Reference is an ORDER argument: [MACHINE/][PERSON:]ID.
+// Reference is a parsed ORDER argument, which has the form [MACHINE/][USER:]ID.
 type Reference struct{ Machine, Person, Id string }
 
 // ParseReference parses an ORDER argument.
@@ -53,7 +53,7 @@ type Finder struct {
 	Store    *Store
 	Results  Results
 	Progress Printer
-	// KnownPerson saves Person a request. It is empty until the name is known.
+	// KnownPerson caches the result of Person. A caller that already knows the name can set it to save a request.
 	KnownPerson string
 }
 
@@ -63,8 +63,8 @@ func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer
 	return &Finder{Plane: p, Client: client, Store: results.store, Results: results, Progress: progress}
 }
 
-// Person returns the name under which the plane stores the caller's orders. An older plane does not tell a token that
-// name, and the result is then the name of the token.
+// Person returns the user name under which the plane stores the caller's orders. For a token, that is the token's
+// owner. An older plane does not reveal the owner, so Person then returns the token's name.
 func (f *Finder) Person(ctx context.Context) (string, error) {
 	if f.KnownPerson != "" {
 		return f.KnownPerson, nil
@@ -74,15 +74,16 @@ func (f *Finder) Person(ctx context.Context) (string, error) {
 	return f.KnownPerson, err
 }
 
-// Found is what an ORDER argument stands for.
+// Found holds the orders that an ORDER argument refers to.
 type Found struct {
-	// Name is an ORDER argument for the same orders.
+	// Name is the ORDER argument to use for these orders in hints.
 	Name string
-	// Batch is nil if the argument names one machine's order, or orders that are no batch.
+	// Batch is nil if the argument names one machine's order, or orders that were not submitted as a batch.
 	Batch *wire.Batch
-	// Orders is sorted by the machines' names, and has one order for each machine. Argv is set if this computer knows it.
+	// Orders has one order per machine, sorted by machine name. Argv is filled in if this workstation has a record of
+	// the command.
 	Orders []wire.OrderRecord
-	// AsBatch makes one order count as a batch.
+	// AsBatch makes Single return false even if there is only one order, so that it is treated as a batch.
 	AsBatch bool
 }
 
@@ -156,7 +157,7 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 		submitters = append(submitters, b.Submitter)
 	}
 	if i := slices.IndexFunc(batches, func(b wire.Batch) bool { return wire.ActorName(b.Actor, b.Submitter) == ref.Person }); i >= 0 && !slices.Contains(submitters, ref.Person) {
-		return &batches[i], nil // the name is that of a job
+		return &batches[i], nil // ref.Person names a job, not the user who owns the batch
 	}
 	submitter, err := f.chooseSubmitter(ctx, ref, submitters)
 	if i := slices.Index(submitters, submitter); err == nil && i >= 0 {
@@ -165,8 +166,8 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 	return nil, err
 }
 
-// Submitter returns the person who has the batch that a reference names. It differs from ref.Person if that is a job, or
-// empty. Without such a batch, it is ref.Person.
+// Submitter returns the user who owns the batch that a reference names. That differs from ref.Person if ref.Person is
+// empty or is the name of a job. If there is no such batch, it returns ref.Person.
 func (f *Finder) Submitter(ctx context.Context, ref Reference) (string, error) {
 	batch, err := f.Batch(ctx, ref)
 	if batch == nil {
@@ -175,7 +176,8 @@ func (f *Finder) Submitter(ctx context.Context, ref Reference) (string, error) {
 	return batch.Submitter, nil
 }
 
-// ofOnePerson returns the orders of the submitter whom a reference means.
+// ofOnePerson keeps only the orders from the user whom the reference means. Different users can submit orders with the
+// same ID.
 func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
 	var submitters []string
 	for _, o := range orders {
@@ -185,7 +187,8 @@ func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.O
 	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.Submitter != submitter }), err
 }
 
-// chooseSubmitter returns the submitter whom a reference means: the person that it names, or the caller, or the only one.
+// chooseSubmitter decides whose order or batch a reference means: the user that it names, or else the only submitter,
+// or else the caller. Otherwise the reference is ambiguous.
 func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters []string) (string, error) {
 	submitters = slices.Compact(slices.Sorted(slices.Values(submitters)))
 	switch {
@@ -239,7 +242,8 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 	return current[0], nil
 }
 
-// Describe returns the document for several orders. The counts are those of the orders, so that both agree.
+// Describe returns the found orders as a wire.Batch for printing. It recomputes the counts from the orders rather than
+// using the plane's, so that the two always agree.
 func (f *Finder) Describe(found *Found) wire.Batch {
 	var b wire.Batch
 	if found.Batch != nil {
@@ -262,7 +266,7 @@ func (f *Finder) Describe(found *Found) wire.Batch {
 	return b
 }
 
-// asBatch describes orders that have the same ID and submitter, but are no batch at the plane.
+// asBatch builds a wire.Batch for orders that share an ID and a submitter, but were not submitted as a batch.
 func asBatch(orders []wire.OrderRecord) wire.Batch {
 	first := slices.MinFunc(orders, func(a, b wire.OrderRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt.Time) })
 	b := wire.Batch{ID: first.ID, Submitter: first.Submitter, State: wire.BatchDone, Size: len(orders), SubmittedAt: first.SubmittedAt}

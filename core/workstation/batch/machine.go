@@ -25,10 +25,10 @@ func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) 
 }
 
 // machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
-// machines. With such a token, the argument must be an exact name or ID that this computer knows.
+// machines. With such a token, the argument must be an exact name or ID that this workstation knows.
 func machineForOrders(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
 	l, addressed, local := p.Machines().FindAddressed(word)
-	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
+	// If this workstation knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
 	m, err := lookup.AtPlane(ctx, client, word, addressed || local != nil)
 	if err == nil {
@@ -47,7 +47,7 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 }
 
 // FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
-// reassign a name to another machine. FindMachine therefore returns an error if this computer knows the machine by
+// reassign a name to another machine. FindMachine therefore returns an error if this workstation knows the machine by
 // another name.
 func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
 	l, found, err := f.Plane.Links().Find(word, true)

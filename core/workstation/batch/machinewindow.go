@@ -15,8 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// An order has the window of its command, or else the window in its machine's signed label. If that window cannot be read,
-// understood or reached, the machine gets an error and no order.
+// An order's window comes from --window, or else, for releases and reboots, from the machine's signed fleet.window
+// label. If the window is invalid, the agent does not support it, or the order would expire before it opens, fleet
+// reports an error for that machine rather than ignoring the window.
 
 // CodeWindowUnusable is the code of the error for a window that is not valid, or opens too late.
 const CodeWindowUnusable = "window_unusable"
@@ -27,7 +28,8 @@ type MachineWindow struct {
 	UTCOffset string // the machine's wire.FactUTCOffset, or ""
 }
 
-// NextOpening returns the first time from "start" on at which the window is open. It is unknown without the machine's offset.
+// NextOpening returns the earliest time, at or after "start", when the window is open. It returns false if the machine
+// has not reported its UTC offset.
 func (w MachineWindow) NextOpening(start time.Time) (_ time.Time, known bool) {
 	sample, err := time.Parse(wire.UTCOffsetLayout, w.UTCOffset)
 	if err != nil {
@@ -37,7 +39,7 @@ func (w MachineWindow) NextOpening(start time.Time) (_ time.Time, known bool) {
 	return start.Add(w.Window.OpensIn(start.In(time.FixedZone("", seconds)))), true
 }
 
-// Describe returns the window with its next opening in the person's time. notBefore can be zero.
+// Describe formats the window and its next opening, in the user's local time. notBefore can be zero.
 func (w MachineWindow) Describe(notBefore time.Time) string {
 	now := time.Now()
 	opens, known := w.NextOpening(laterOf(now, notBefore))
@@ -60,7 +62,8 @@ func laterOf(x, y time.Time) time.Time {
 // The offsets of all time zones lie between these two.
 const westmost, eastmost = -12 * time.Hour, 14 * time.Hour
 
-// mayOpenBetween reports whether the window can be open between two times. Without the machine's offset, any zone counts.
+// mayOpenBetween reports whether the window could be open at some point between two times. If the machine's UTC offset
+// is unknown, it reports whether that is so in any time zone.
 func (w MachineWindow) mayOpenBetween(start, end time.Time) bool {
 	if opens, known := w.NextOpening(start); known {
 		return opens.Before(end)
@@ -77,8 +80,8 @@ func (c *Client) labelsOf(machine string) (map[string]string, error) {
 	return entry.Labels, err
 }
 
-// hasLabelWindow reports whether a machine's order either follows or overrides releasestate.WindowLabel. For a release, the
-// planner has decided that, and reports the overrides itself.
+// hasLabelWindow reports whether a machine's fleet.window label is relevant to this job. Outside releases, it is
+// relevant only to a reboot that is not a repair. For a release, the planner has already decided per machine.
 func (j *Job) hasLabelWindow(machine string) bool {
 	w := &j.Work
 	if w.Release != nil {
@@ -87,12 +90,14 @@ func (j *Job) hasLabelWindow(machine string) bool {
 	return w.Phases != nil && w.Phases.Reboot && !w.Repair
 }
 
-// hasOwnWindow reports whether a run outside a release has --window, or repeats a run that had it.
+// hasOwnWindow reports whether the job has its own window, from --window or from the batch that it retries, which
+// overrides the machines' labels. It is always false for a release.
 func (j *Job) hasOwnWindow() bool {
 	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
 }
 
-// readWindowLabels gives each addressee the window of its label.
+// readWindowLabels reads each machine's fleet.window label where it applies. It leaves out a machine whose label is
+// invalid.
 func (p *Plan) readWindowLabels() error {
 	for _, a := range p.Addressees {
 		if a.LeftOut != nil || !a.job.hasLabelWindow(a.ID) {
@@ -114,7 +119,7 @@ func (p *Plan) readWindowLabels() error {
 	return nil
 }
 
-// work returns the work of the addressee's job, with the window of this machine.
+// work returns the job's Work, with the window from this machine's label if it has one.
 func (a *Addressee) work() orderspec.Work {
 	work := a.job.Work
 	work.Window = cmp.Or(a.labelWindow, work.Window)
@@ -155,7 +160,8 @@ func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) erro
 		WithSteps(remedy.Fix(advice), remedy.Fix("or start immediately with --window any"))
 }
 
-// OverriddenWindows returns the names of the machines that would reboot outside the window in their labels.
+// OverriddenWindows returns the names of the machines that may reboot outside their fleet.window label, because the job
+// has its own window.
 func (p *Plan) OverriddenWindows() (names []string) {
 	for _, a := range withoutError(p.Addressees) {
 		if a.overridesLabel {
@@ -165,7 +171,8 @@ func (p *Plan) OverriddenWindows() (names []string) {
 	return names
 }
 
-// noteLabelWindows names the machines whose reboots follow their labels. A release says that in its plan.
+// noteLabelWindows tells the user which machines will wait for their fleet.window label before rebooting. It skips
+// releases, whose plan already shows that.
 func (p *Plan) noteLabelWindows() {
 	names := map[string][]string{}
 	for _, a := range withoutError(p.Addressees) {

@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// meetingOrderLife is how long the order for a meeting waits for its machine.
+// meetingOrderLife is how long an order that requests a relayed connection waits for its machine before it expires.
 const meetingOrderLife = 10 * time.Minute
 
 // Invitation is the result of Invite for one machine.
@@ -29,8 +29,9 @@ type Invitation struct {
 	Err     error
 }
 
-// Invite asks the machines to come to a built-in depot, with one signature for the depot and one for all orders. It returns
-// one result for each machine. It keeps no Submission, because a meeting cannot be retried.
+// Invite sends each machine an order to open a relayed connection through a built-in depot, and returns one result per
+// machine. It needs only two signatures in total: one for the depot and one for all the orders. It writes no local
+// record of the batch, because these orders cannot be retried.
 func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
@@ -51,14 +52,15 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 			results[i].Meeting = meetings[a]
 		}
 		results[i].Err = a.Err
-		if a.lost { // the usual hint names --id
+		if a.lost { // replace the usual hint, because --id does not apply here
 			results[i].Err = fault.Of(a.Err).WithSteps(remedy.Fix("run the command again"))
 		}
 	}
 	return results, nil
 }
 
-// ableToMeet returns an addressee for each machine, with its address or with the reason why it cannot come.
+// ableToMeet returns an addressee for each machine, with either its encryption key or the reason why it cannot open a
+// relayed connection.
 func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
 	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
 	if older.Plane[wire.FeatureMeetings] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
@@ -80,7 +82,8 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machi
 	return addressees, p.by.findAddresses(ctx, withoutError(addressees))
 }
 
-// signMeetings gives each addressee a signed order with a place and keys of its own.
+// signMeetings creates and signs each addressee's order for a relayed connection. Each connection gets its own slot in
+// the depot and its own keys.
 func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*localstate.Meeting, error) {
 	if len(addressees) == 0 {
 		return nil, nil
@@ -105,7 +108,7 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 	return meetings, c.signTogether(addressees, "the relayed connection to", touch)
 }
 
-// ReserveMeetings makes room for relayed connections in a built-in depot.
+// ReserveMeetings asks a built-in depot for permission to relay connections until the given time.
 func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.MeetingRoom, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
@@ -118,7 +121,8 @@ func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client
 	return room, localstate.DepotFault(err)
 }
 
-// addMeeting completes the addressee's order, and returns the person's side of the meeting.
+// addMeeting generates the keys for one relayed connection. It puts the machine's half into the addressee's order, and
+// returns the user's half.
 func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*localstate.Meeting, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {

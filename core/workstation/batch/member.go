@@ -8,28 +8,29 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Member is a machine of a batch.
+// Member is one machine in a batch, with its order or the reason why it has none.
 type Member struct {
 	lookup.Machine
 	Order wire.OrderRecord
-	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
+	// Err is set if the machine has no order that can run. Order is then used only for JSON output.
 	Err error
-	// Named means that Printer.NameFailures has printed Err.
+	// Named is true if Printer.NameFailures already printed Err.
 	Named bool
-	// NoUpload means that the machine is known to put no output into the depot.
+	// NoUpload is true if the machine will not upload its output to the depot.
 	NoUpload bool
-	// Earlier means that the order had started before this command submitted it again.
+	// Earlier is true if this command resubmitted an order that had already started.
 	Earlier bool
 }
 
-// MayHaveRun returns the error for an order whose outcome was lost in a restore.
+// MayHaveRun returns the error for an order whose outcome is unknown because the plane was restored from a backup.
 func MayHaveRun(o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
 	return fault.New(fault.Failure, o.Code, "order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
 		WithSteps(remedy.Look("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 
-// NotBegun returns the error for an order that the pacing has cancelled, and nil for any other order.
+// NotBegun returns an error if the plane cancelled the order because too many others in its batch failed, and nil
+// otherwise.
 func NotBegun(o wire.OrderRecord) error {
 	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
 		return nil
@@ -37,7 +38,8 @@ func NotBegun(o wire.OrderRecord) error {
 	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: the plane cancelled the order because too many machines failed")
 }
 
-// Interrupted returns the error for an interrupt while fleet follows a batch or an order with this name.
+// Interrupted returns the error for when the user interrupts fleet while it waits for results. "what" is "batch" or
+// "order", and "name" identifies it in the hints.
 func Interrupted(what, name string) error {
 	return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the %s was not cancelled", what).
 		WithSteps(

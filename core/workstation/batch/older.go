@@ -14,20 +14,22 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// This file decides what an older agent or plane cannot get. orderFor has the form of an order for an older agent.
+// This file decides which requests an older agent or plane cannot handle. Where an equivalent older form of an order
+// exists, orderFor in text.go produces it.
 
-// featureNeed ties flags of fleet run to the feature that the plane and the agent need for them.
+// featureNeed says which feature the plane and the agent must support for some flags of fleet run.
 type featureNeed struct {
 	feature string
 	flags   string // for the error
 	usedBy  func(*orderspec.Work) bool
-	// leavesOut means that the other machines get their orders although one agent is too old. Otherwise nothing is submitted.
+	// leavesOut says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
+	// submitted.
 	leavesOut bool
 }
 
-// featureNeeds has a row for each such group of flags. The first row that a program fails gives its error.
+// featureNeeds lists the flags that need a newer agent or plane. The first unmet row determines the error message.
 var featureNeeds = []featureNeed{
-	// One old agent must not hold up a release, with which it can catch up after its update.
+	// One old agent must not block a release for everyone. That machine can catch up after it is updated.
 	{feature: wire.FeatureReleases, flags: "releases", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return w.Release != nil }},
 	{feature: wire.FeatureWindows, flags: "--window or fleet.window", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
 	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
@@ -35,7 +37,8 @@ var featureNeeds = []featureNeed{
 	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *orderspec.Work) bool { return w.Phases != nil }},
 }
 
-// unmetNeed returns the first need of the order for a feature that a program lacks, or nil. The job can be nil.
+// unmetNeed returns the first row of featureNeeds that this order uses and for which "lacks" returns true, or nil. It
+// returns nil if the addressee has no job.
 func (a *Addressee) unmetNeed(lacks func(feature string) bool) *featureNeed {
 	if a.job == nil {
 		return nil
@@ -49,10 +52,10 @@ func (a *Addressee) unmetNeed(lacks func(feature string) bool) *featureNeed {
 	return nil
 }
 
-// Lacks reports whether the plane says that the machine's agent lacks one of wire.OrderFeatures.
+// Lacks reports whether, according to the plane, the machine's agent is missing a feature from wire.OrderFeatures.
 func (a *Addressee) Lacks(feature string) bool { return a.lacks[feature] }
 
-// readOlder asks the plane which programs are older, and calls markOlder.
+// readOlder asks the plane which features it and the agents are missing, and records that in the plan.
 func (p *Plan) readOlder(ctx context.Context) error {
 	ids := make([]string, len(p.Addressees))
 	for i, a := range p.Addressees {
@@ -66,8 +69,8 @@ func (p *Plan) readOlder(ctx context.Context) error {
 	return p.markOlder(older, olderPlane)
 }
 
-// markOlder sets what the plane and each addressee lack. It returns an error if the plane is too old for an order.
-// "olderPlane" means that the plane does not know batches.
+// markOlder records which features the plane and each agent are missing. It returns an error if the plane is too old
+// for one of the orders. "olderPlane" means that the plane does not support batches at all.
 func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 	p.olderPlane = olderPlane
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
@@ -119,7 +122,7 @@ func checkAgents(addressees []*Addressee) error {
 		)
 }
 
-// needsNewAgent returns the flags for which an older agent has no equivalent, or "".
+// needsNewAgent returns the job's flags that cannot be emulated on an agent that predates batches, or "".
 func (j *Job) needsNewAgent() string {
 	switch {
 	case j.Work.CarriesFiles():

@@ -18,93 +18,100 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Request describes one round of a batch.
+// Request describes one round of a batch: its first submission (round 0), or a retry.
 type Request struct {
 	Batch string
-	// Submitter is set if the batch is that of another person.
+	// Submitter is the batch's owner. It is set only when retrying another user's batch.
 	Submitter string
 	Round     int
 	Pacing    wire.Pacing
 	About     *wire.BatchAbout // can be nil
-	// Members has the IDs of the machines that are in the batch already, as far as the caller knows.
+	// Members holds the IDs of the machines that the caller knows to be in the batch already.
 	Members map[string]bool
-	// Needs names the command or flag that a plane without batches cannot serve. If it is empty, such a plane gets the
-	// orders one by one.
+	// Needs is set if the request requires a plane that supports batches, and names the command or flag for the error
+	// message. If it is empty, an older plane gets the orders one by one.
 	Needs string
 	// Jobs has more than one element only in a retry of a batch with different commands. No machine is in two jobs.
 	Jobs []Job
 }
 
-// Job is one command for some machines.
+// Job is one command and the machines that should run it. It is unrelated to a team's jobs, which are scripts with
+// their own key.
 type Job struct {
 	FirstOrder string // see Submission
 	Work       orderspec.Work
 	Values     Values
 	Machines   []lookup.Machine
-	// Author is the fingerprint of the key that wrote the work. It can be empty if that key signs the orders.
+	// Author is the fingerprint of the key that wrote the command. It can be empty if that is the key that signs the
+	// orders.
 	Author string
-	// RollsBack means that the result must not teach the signing key, because the next agent may sign nothing.
+	// RollsBack is set if the order rolls the agent back. fleet must then not learn the machine's signing key from the
+	// result, because the older agent may not sign, and its results would look forged.
 	RollsBack bool
-	// Lists replaces the team's lists that each order would bring. It is nil for all jobs but those of a team's sync.
+	// Lists, if not nil, overrides which member lists the orders carry. Only fleet team sync sets it.
 	Lists *teamlist.Update
-	// ExpiryChosen means that the expiry in Work is no default.
+	// ExpiryChosen is true if the user chose the expiry time, so that fleet must not shorten it silently.
 	ExpiryChosen bool
-	// WindowChosen means that the command has its own --window, which can be "any".
+	// WindowChosen is true if the user passed --window, including --window any.
 	WindowChosen bool
-	// LabelWindows has the IDs of the machines whose orders of a release get the window in their labels.
+	// LabelWindows holds, for a release, the IDs of the machines whose orders must wait for their fleet.window label.
 	LabelWindows map[string]bool
-	// Bases has what the plane keeps with the orders of a release, by machine ID. It needs wire.FeatureBases.
+	// Bases holds, by machine ID, the inputs from which a release's order was planned. The plane stores them, and holds
+	// the order back if they change. It requires wire.FeatureBases.
 	Bases map[string]*wire.OrderBasis
-	// SecretEnv means that an unconfirmed machine must not get the variables.
+	// SecretEnv marks the variables as secret, so that unconfirmed machines get no order.
 	SecretEnv bool
 	Filter    *wire.MachineFilter // see Submission
-	// Each is set together with Work.Each. WithEach gives entries also to machines that have not joined.
+	// Each provides the per-machine files, and must be set if Work.Each is. WithEach (--with-each) sends them even to
+	// machines that have not joined yet.
 	Each     EachSource
 	WithEach bool
-	// A job with Work.Files needs one source for them: Files, which Attach sets, or KeptFiles, which counts first.
+	// If Work.Files is not empty, one of these must provide the content. Files holds local files to upload, and is set
+	// by Attach. KeptFiles reuses files that are already in the depot, and takes precedence.
 	Files     LocalFiles
 	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
 	shared *sharedUpload // set if the files are those of a record
 }
 
-// Attach makes the job bring files of this computer.
+// Attach adds local files to the job, to be sent to every machine.
 func (j *Job) Attach(files LocalFiles) {
 	j.Files = files
 	j.Work.Files = files.Names()
 }
 
-// Addressee is the state of one machine of a request.
+// Addressee tracks one machine's order while a request is prepared, signed and submitted.
 type Addressee struct {
 	lookup.Machine
 	// Order is the plane's record. Its ID is empty unless the plane has the order.
 	Order wire.OrderRecord
-	// Known means that the plane had the order already.
+	// Known is true if the plane already had this order from an earlier submission.
 	Known bool
 	// Err says why the order was not submitted, or why it will never run.
 	Err error
 
 	job            *Job
 	address        order.Address
-	older          bool              // the agent or the plane does not know batches
-	lacks          planeclient.Lacks // of the agent
+	older          bool              // the agent or the plane predates batches
+	lacks          planeclient.Lacks // the features that the agent is missing
 	each           *wire.OrderEach
 	labelWindow    wire.DailyWindow
-	overridesLabel bool // the machine has another window in its label
+	overridesLabel bool // the job's window overrides the machine's fleet.window label
 	utcOffset      string
 	withoutPuts    error // why the machine cannot upload with presigned PUT, or nil
 	order          *wire.Order
 	signed         signed
 	lists          *teamlist.Update // nil unless the team has a chain
-	lost           bool             // the plane's answer did not arrive
+	lost           bool             // the plane's response was lost, so it may have the order
 }
 
 // Plan is a request that is ready to be signed.
 type Plan struct {
-	// Addressees has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
-	// without an address, and Send for the others.
+	// Addressees has one element per machine, in request order. Prepare sets Err if it cannot create an order for the
+	// machine, for example without an encryption key. Send sets Err if submitting fails.
 	Addressees []*Addressee
-	// Withheld has the machines that have left Addressees, because they must not get their secrets yet.
+	// Withheld holds the machines that were removed from Addressees because they must not receive secrets yet (see
+	// addEach).
 	Withheld []*Addressee
 
 	by         *Client
@@ -113,11 +120,12 @@ type Plan struct {
 	keepsAbout bool // the plane accepts wire.BatchSubmission.About
 	shipments  []shipment
 	drafts     []*recordDraft
-	noRoom     error // why the depot takes no output; it matters only if the plane accepts an order
+	noRoom     error // why output cannot go to the depot; reported only if an order is accepted
 }
 
-// Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
-// the request. It first removes old local records, and files that no order needs.
+// Prepare looks up each machine's encryption key, agent features, window and per-machine file. It returns an error if
+// the plane or an agent is too old for the request. Unless c.DryRun is set, it first deletes old local records, and
+// uploaded files that no order needs.
 func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if !c.DryRun {
 		c.cleanUpFor(ctx, r)
@@ -217,8 +225,8 @@ func (p *Plan) Send(ctx context.Context) error {
 	return nil
 }
 
-// followRetries replaces the orders that a retry has replaced, so that a repeated submission reports the latest result
-// of each machine.
+// followRetries handles a user who resubmits a batch that has since been retried. The plane returns the original
+// orders, so followRetries swaps in each machine's latest order, whose result is the one that matters.
 func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
 	retried := map[string]*Addressee{}
 	filter := wire.OrderFilter{Batch: p.request.Batch}
@@ -254,7 +262,8 @@ func withoutError(addressees []*Addressee) (ready []*Addressee) {
 	return ready
 }
 
-// neverRuns returns an error if the submission was accepted, but will not make the command run.
+// neverRuns returns an error if the plane accepted the submission but the command will not run, for example because an
+// order with the same ID was cancelled earlier.
 func (p *Plan) neverRuns(a *Addressee) error {
 	o := a.Order
 	if o.MayHaveRun() {

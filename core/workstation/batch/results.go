@@ -9,8 +9,10 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Results reads orders from the plane, and verifies each result with the key of its machine (R48). Package planeclient
-// returns orders only as planeclient.Unverified, and this file alone opens them. Results is safe for concurrent use.
+// Results reads orders from the plane, and verifies each result against its machine's signing key (R48).
+//
+// Package planeclient wraps orders in planeclient.Unverified, and only this file unwraps them, so no caller can skip
+// the check by accident. Results is safe for concurrent use.
 type Results struct {
 	client *planeclient.Client
 	store  *Store
@@ -70,7 +72,7 @@ func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
 	return report, nil
 }
 
-// verify also completes the order for printing.
+// verify checks an order's result, and fills in MachineID for JSON output.
 func (r Results) verify(o *wire.OrderRecord) error {
 	o.MachineID = o.Machine
 	return r.store.verifyResult(o)
@@ -85,7 +87,8 @@ func (r Results) verifyAll(orders []wire.OrderRecord) error {
 	return nil
 }
 
-// verifyOrder takes the two results of a request.
+// verifyOrder verifies the order that a plane client call returned. It also takes the call's error, so that it can wrap
+// the call directly.
 func (r Results) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
 	o := answer.WithoutVerifying()
 	if err == nil {
@@ -97,7 +100,7 @@ func (r Results) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], er
 	return o, nil
 }
 
-// verifySubmitted takes the two results of a request that submits orders or stops.
+// verifySubmitted is like verifyOrder, for calls that submit several orders or stop requests.
 func (r Results) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResult], err error) ([]wire.OrderResult, error) {
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ import (
 
 // RetryOptions says how a retry differs from the round before it.
 type RetryOptions struct {
-	// New adds the machines that match a selector of the batch now, and are not in it.
+	// New (--new) adds the machines that now match the batch's selector but are not in the batch yet.
 	New    bool
 	Values Values // must be those of the batch
 	Window orderspec.Window
@@ -26,11 +26,13 @@ type RetryOptions struct {
 
 // Retry is the next round of a batch.
 type Retry struct {
-	// Request has one job for each record that the round uses. It has none if there is nothing to retry.
+	// Request has one job for each recorded command that the retry repeats. It has no jobs if there is nothing to
+	// retry.
 	Request Request
-	// Unsure has the sorted names of the machines that are left out because their orders may have run.
+	// Unsure names, in sorted order, the machines that the retry skips because their orders may already have run (see
+	// MayHaveRun).
 	Unsure []string
-	// Selectors are those that have chosen new machines.
+	// Selectors holds the selectors that were used to find new machines.
 	Selectors []wire.MachineFilter
 }
 
@@ -88,7 +90,8 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 	return retry, nil
 }
 
-// localSources returns this computer's records of a batch. It skips those whose files only the team's record can bring.
+// localSources returns this workstation's records of a batch. It skips a record that needs files but has no local paths
+// for them, because only the team's record can locate those files in the depot.
 func (c *Client) localSources(b *wire.Batch) (local []*source) {
 	for _, r := range c.Store.Records().Of(b.ID) {
 		lacksFiles := len(r.Work.Files) > 0 && r.Files.Empty()
@@ -99,7 +102,8 @@ func (c *Client) localSources(b *wire.Batch) (local []*source) {
 	return local
 }
 
-// checkColleague returns an error unless the team and the plane let a person add a round to the batch of another person.
+// checkColleague returns an error unless it is possible to retry another user's batch. That requires a team with
+// records in a depot, and a plane that supports it.
 func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
@@ -115,8 +119,8 @@ func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *Team
 	return err
 }
 
-// teamSources returns the team's records that speak for an order of any round, unless the local ones cover the batch. The
-// local ones still work if the depot is down or too old.
+// teamSources returns the team's records that match an order in any round of the batch. It does not contact the depot
+// if the local records cover every order, so that users can retry their own batches while the depot is down.
 func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, shared *TeamRecords) (team []*source, err error) {
 	b := whole.Batch
 	unknown := func(o wire.OrderRecord) bool { return known.ofOrder(o) == nil }
@@ -170,8 +174,8 @@ func (c *Client) readMatching(ctx context.Context, records []*source) (selectors
 	return selectors, nil
 }
 
-// repeatJob returns the command of a record for these machines. The signed labels apply to those that get their first order
-// from a selector.
+// repeatJob builds the job that runs a record's command again on these machines. A machine that had no order in that
+// record must also match the selector by the team's signed labels, not just the plane's.
 func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts RetryOptions, now time.Time) (job Job, err error) {
 	job = Job{FirstOrder: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
 	job.WindowChosen = opts.Window.DailySet
@@ -195,11 +199,15 @@ func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts Retr
 	return job, err
 }
 
-// askedByMachine is the number of machines up to which LaterBatches asks for the orders of each instead of listing all.
+// askedByMachine is the most machines for which LaterBatches sends one query each. Above it, one query for all orders
+// is cheaper.
 const askedByMachine = 10
 
-// LaterBatches returns the batches that have run after b on the machines of its retry, which may overwrite their work. The
-// keys are ORDER arguments, and the values the sorted names of the machines on which that batch ran last.
+// LaterBatches finds the batches that ran after b on the machines that a retry covers. Retrying b could overwrite their
+// work, so the user should be warned.
+//
+// Each key is a batch, as an ORDER argument. Its value names, in sorted order, the machines on which that batch was the
+// last to run.
 func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request) (map[string][]string, error) {
 	unseen := map[string]bool{}
 	var filters []wire.OrderFilter
@@ -216,7 +224,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 	for _, filter := range filters {
 		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
-			if unseen[o.Machine] && !own && !o.Meeting && o.StartedAt != nil { // the list begins with the latest order
+			if unseen[o.Machine] && !own && !o.Meeting && o.StartedAt != nil { // orders arrive newest first
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 				later[name] = append(later[name], phrase.MachineName(o.MachineName, o.Machine))

@@ -13,11 +13,11 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// This file decides which machines a retry orders, and with which command. It reads and sends nothing.
+// This file decides which machines a retry covers, and which command each gets. Apart from FindNamed, it does no I/O.
 
-// Named is a batch, or the one order of it, that an ORDER argument names.
+// Named is what the user asked to retry: a whole batch, or one machine's order in it.
 type Named struct {
-	// WithCancelled makes Repeats include the orders that a person has cancelled.
+	// WithCancelled makes the retry include orders that a user cancelled.
 	WithCancelled bool
 
 	found, whole *Found
@@ -29,7 +29,7 @@ func (n *Named) Batch() *wire.Batch { return n.whole.Batch }
 // Orders returns the orders that the argument names.
 func (n *Named) Orders() []wire.OrderRecord { return n.found.Orders }
 
-// FindNamed returns what fleet order retry works on.
+// FindNamed looks up the ORDER argument of fleet order retry, together with the batch that it belongs to.
 func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
 	found, err := f.Find(ctx, word)
 	if err != nil {
@@ -62,12 +62,12 @@ func needsRetry(o wire.OrderRecord) bool {
 		(o.Failed() || NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
 }
 
-// LeavesOutCancelled reports whether a retry leaves out orders that a person has cancelled.
+// LeavesOutCancelled reports whether a retry leaves out orders that a user has cancelled.
 func (n *Named) LeavesOutCancelled() bool {
 	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasWithdrawn)
 }
 
-// source is a record from which a retry can take a command.
+// source is a local or team record from which a retry can take its command.
 type source struct {
 	*Submission
 	files   LocalFiles      // only a local record has them
@@ -87,18 +87,19 @@ func newSource(s *Submission, files LocalFiles, team *teamRecord) *source {
 
 // sources are the records of one batch.
 type sources struct {
-	local []*source // this computer's, the oldest first
+	local []*source // this workstation's, the oldest first
 	team  []*source // the team's, in the sequence in which the depot got them
 }
 
-// all returns the team's records by their age, and then the local ones. A later one in this list counts first.
+// all returns the records in increasing priority: the team's from oldest to newest, then the local ones.
 func (s sources) all() []*source {
 	byAge := slices.SortedStableFunc(slices.Values(s.team), func(x, y *source) int { return x.At.Compare(y.At) })
 	return append(byAge, s.local...)
 }
 
-// ofOrder returns the record with the command of an order, or nil. If another computer has retried the order, this
-// computer's latest command for the machine still counts before the team's record.
+// ofOrder returns the record from which to retry an order, or nil. It prefers the local record of that exact order,
+// then the latest local record for the machine, and only then the team's. So even after a colleague's retry, users
+// repeat their own command.
 func (s sources) ofOrder(o wire.OrderRecord) *source {
 	var latest *source
 	for _, from := range slices.Backward(s.local) {
@@ -128,9 +129,9 @@ type retryChoice struct {
 	unsure   []string                        // the names of the machines on which the order may have run, sorted
 }
 
-// chooseRetry returns the machines of the next round: those whose orders need a retry, those that were selected and never
-// got an order, and those that match a selector and are not in the batch. If several records have a machine, the latest one
-// decides.
+// chooseRetry picks the machines for the next round: those whose orders need a retry, those that were selected but
+// never got an order, and with --new, those that now match a selector. If several records list a machine, the latest
+// one provides its command.
 func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	choice := retryChoice{machines: map[*source][]wire.MachinePlace{}, members: map[string]bool{}}
 	for _, o := range n.whole.Orders {
@@ -138,7 +139,7 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	}
 	isWhole := n.found.Batch != nil
 	for _, o := range n.Orders() {
-		if o.MayHaveRun() && isWhole { // only MACHINE/ID repeats such an order
+		if o.MayHaveRun() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
 			choice.unsure = append(choice.unsure, phrase.MachineName(o.MachineName, o.Machine))
 			continue
 		}
@@ -159,7 +160,8 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	return choice, nil
 }
 
-// addOutsiders adds the machines that are not in the batch. A record that has missed a machine counts before a selector.
+// addOutsiders adds machines that have no order in the batch. It first takes those that a record selected but failed to
+// submit to, if "withMissed" is set, and then those that newly match a record's selector.
 func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 	taken := maps.Clone(choice.members)
 	add := func(from *source, machines []wire.MachinePlace) {

@@ -18,7 +18,7 @@ import (
 // outputLife is how long a depot accepts and keeps objects after the order's expiry time.
 const outputLife = 7 * 24 * time.Hour
 
-// Reserve makes room in a depot, with at most one signature.
+// Reserve reserves storage in a depot. It needs at most one signature from the user's key.
 func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
 	need, err := signedBy(progress, key, need)
 	if err != nil {
@@ -27,7 +27,7 @@ func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, ne
 	return d.Reserve(ctx, need)
 }
 
-// signedBy returns the need with the function that signs it.
+// signedBy fills in need.Sign and need.Touch, so that the reservation is signed with the user's key.
 func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
@@ -43,7 +43,7 @@ func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 	return need, nil
 }
 
-// checkDepot returns an error if a job needs a depot, and the person has none.
+// checkDepot returns an error if a job needs a depot, and the user has none.
 func (c *Client) checkDepot(jobs []Job) error {
 	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
 		return nil
@@ -51,8 +51,8 @@ func (c *Client) checkDepot(jobs []Job) error {
 	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Look("", "help", "depot"))
 }
 
-// addDepot gives the orders of the addressees their part of the depot. If no files travel, the orders work without it, and
-// a failure is only a note.
+// addDepot adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
+// only saves the error for a later message, because the orders can run without the depot.
 func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	c := p.by
 	if c.Depot == nil || len(addressees) == 0 {
@@ -112,14 +112,15 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 	return nil
 }
 
-// reserveRoom returns room for orders that expire at this time. The batches of one command share it if they can, so that a
-// security key needs one touch for all.
+// reserveRoom reserves depot storage for orders that expire at the given time. It reuses the command's previous
+// reservation if that is sufficient, so that a command with several batches needs only one touch of a security key for
+// storage.
 func (c *Client) reserveRoom(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
 	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles, Urgent: c.Urgent}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
 	}
-	const slack = time.Hour // the command has taken some time since the last batch
+	const slack = time.Hour // lets a reservation from earlier in this command still qualify
 	if c.room != nil && need.Until.Before(c.roomNeed.Until.Add(slack)) && need.LimitBytes <= c.roomNeed.LimitBytes && need.Urgent == c.roomNeed.Urgent {
 		return c.room, nil
 	}
@@ -131,7 +132,7 @@ func (c *Client) reserveRoom(ctx context.Context, expires time.Time, withFiles b
 	return room, nil
 }
 
-// Room returns room in the depot for files, and for the orders that expire until this time.
+// Room reserves depot storage for files, and for the output of orders that expire by the given time.
 func (c *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation, error) {
 	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return nil, err
@@ -139,10 +140,11 @@ func (c *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation
 	return c.reserveRoom(ctx, expires, true)
 }
 
-// forPuts completes the error for a program without wire.FeatureDepotPuts.
+// forPuts ends the "too old" error for an agent or plane without wire.FeatureDepotPuts.
 const forPuts = "for a bucket without POST policies"
 
-// ableToUpload leaves out the machines whose agents cannot use the bucket. It fails if their orders depend on it.
+// ableToUpload returns the addressees whose agents can upload to the depot. Some buckets accept only PUT, which older
+// agents do not support. It prints a message about those machines, or fails if their orders transfer files.
 func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err error) {
 	if c.Depot.Uploads() != s3.Puts {
 		return addressees, nil
@@ -165,7 +167,7 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 	return able, nil
 }
 
-// grantIn returns the right of the machine to write to the slot of its order.
+// grantIn returns the URLs that let the machine upload its order's output, and any fetched files.
 func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 	o := a.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
@@ -180,7 +182,9 @@ func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 	return room.Grant(slot, depot.Output)
 }
 
-// checkLatestList sets lacksList. The orders still run, because each machine judges their signer by its own list.
+// checkLatestList sets c.lacksList if this workstation is missing a member list, so that the output is not encrypted
+// for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
+// against its own member list.
 func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld { // addLists reports a withheld list
 		return
@@ -201,8 +205,11 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	}
 }
 
-// outputReaders returns the keys for which machines seal their output: this computer's, and those of the team. A team with
-// a chain has a key of its own, and none of its computers has a released fleet.
+// outputReaders returns the public keys for which machines encrypt their output: this workstation's, and the team's.
+//
+// A team with a chain has one shared key, to which it adds the workstations that have not received that key yet. An
+// older team lists every workstation. Compression is enabled only if no reader can be running a fleet that is too old
+// to decompress.
 func (c *Client) outputReaders() []string {
 	own := c.Depot.Key.Reader()
 	var others []string
@@ -226,13 +233,14 @@ func (c *Client) outputReaders() []string {
 	return readers
 }
 
-// latestExpiry returns when an order must expire to have time for its transfers: a day before its URLs end, or a
-// seventh of their life if that is shorter.
+// latestExpiry returns the latest expiry time for an order whose depot URLs stop working at urlsEnd. It leaves time for
+// transfers: one day, or a seventh of the URLs' remaining life if that is less.
 func latestExpiry(urlsEnd, now time.Time) time.Time {
 	return urlsEnd.Add(-min(24*time.Hour, urlsEnd.Sub(now)/7)).Truncate(time.Second)
 }
 
-// expireBefore makes an order with files expire while its URLs still work. It shortens only a default.
+// expireBefore makes sure that an order that transfers files expires before its depot URLs do. It shortens a default
+// expiry, but returns an error if the user chose the expiry.
 func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 	o := a.order
 	latest := latestExpiry(urlsEnd, time.Now())
@@ -247,6 +255,6 @@ func (a *Addressee) expireBefore(urlsEnd time.Time) error {
 	return a.checkOpensBefore(latest, time.Now(), nearerToWindow)
 }
 
-// Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,
-// fleet does not know.
+// Uploads reports whether the machine may upload its output to the depot. If the plane already had the order, fleet
+// cannot tell and returns true.
 func (a *Addressee) Uploads() bool { return a.Known || (a.order != nil && a.order.Depot != nil) }

@@ -22,18 +22,18 @@ func (a *Addressee) seal() (*wire.OrderSubmission, error) {
 	return sealed, err
 }
 
-// part is one request to wire.PathBatches.
+// part holds the orders that go into one request to wire.PathBatches. A large batch needs several.
 type part struct {
 	addressees []*Addressee
 	orders     []wire.OrderSubmission
 	bytes      int
 }
 
-// orderOverhead is more than the size of a submission's JSON without the encrypted order, in bytes.
+// orderOverhead is an upper bound, in bytes, on the JSON that surrounds one encrypted order in a request.
 const orderOverhead = 2 << 10
 
-// sendInParts submits the orders as a batch. It encrypts them part by part, to save memory. After a request has failed,
-// it sends no further one.
+// sendInParts submits the orders as a batch, using as many requests as necessary. To save memory, it encrypts only one
+// request's orders at a time. It stops at the first failed request.
 func (p *Plan) sendInParts(ctx context.Context, addressees []*Addressee) {
 	size := len(p.request.Members)
 	for _, a := range addressees {
@@ -123,7 +123,8 @@ func (p *Plan) sendOneByOne(ctx context.Context, addressees []*Addressee) {
 	group.Wait()
 }
 
-// recordFailure records the error of the request that carried the addressee's order.
+// recordFailure stores the error of the request that carried the addressee's order, and whether the plane may have
+// received the order anyway.
 func (p *Plan) recordFailure(a *Addressee, err error) {
 	a.lost = answerLost(err)
 	a.Err = p.withRepeatHint(err)
@@ -135,7 +136,8 @@ func answerLost(err error) bool {
 	return exit == fault.Unreachable || exit == fault.Interrupted
 }
 
-// withRepeatHint tells the person how to complete a submission that was cut off.
+// withRepeatHint adds a hint on how to safely finish a submission whose response was lost. It returns other errors
+// unchanged.
 func (p *Plan) withRepeatHint(err error) error {
 	f := fault.Of(err)
 	switch {

@@ -12,15 +12,16 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// Key is the person's SSH key.
+// Key is the user's SSH key.
 type Key interface {
-	// NeedsTouch reports whether the person must touch the key for each signature.
+	// NeedsTouch reports whether the user must touch the key for each signature.
 	NeedsTouch() (bool, error)
 	PublicKey() (ssh.PublicKey, error)
 	Sign(message []byte, namespace string) ([]byte, error)
 }
 
-// signed is a text with its signature. It is either member "index" of a tree, or a text with a signature of its own.
+// signed is a text and its signature. To save touches of a security key, many texts usually share one signature over a
+// hash tree, and this text is then leaf "index" of "tree". If tree is nil, the signature covers "text" alone.
 type signed struct {
 	text      []byte
 	tree      *order.Batch
@@ -28,7 +29,7 @@ type signed struct {
 	signature []byte
 }
 
-// content returns what is encrypted together with the signature.
+// content returns the signed data to encrypt: the text, plus its proof of membership if it is part of a tree.
 func (s signed) content() []byte {
 	if s.tree == nil {
 		return s.text
@@ -36,7 +37,8 @@ func (s signed) content() []byte {
 	return s.tree.Member(s.index)
 }
 
-// signOrders signs the orders: once for all agents that know batches, and once for each of the others.
+// signOrders builds and signs the orders. One signature covers all agents that support batches, and each older agent
+// needs its own.
 func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time.Time) error {
 	var together, alone []*Addressee
 	for _, a := range addressees {
@@ -93,8 +95,8 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 	return ctx.Err()
 }
 
-// signTogether signs the texts of all addressees and drafts with one signature. "what" describes the texts to a person who
-// must touch the key.
+// signTogether signs all the addressees' texts and the team's records with one signature. "what" completes the prompt
+// "touch your security key to sign …".
 func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, drafts ...*recordDraft) error {
 	if len(addressees) == 0 {
 		return nil

@@ -31,8 +31,9 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 	return &usage
 }
 
-// prepareSpace refuses files that can never fit, before their upload. If they would crowd the depot, it frees the files of the
-// team's earlier batches, because a job in a fresh container has no local record of them.
+// prepareSpace checks before uploading that a job's files can fit in the depot at all. If they would nearly fill it,
+// prepareSpace deletes the files of finished batches. It finds those through the team's records, because a CI job in a
+// fresh container has no local ones.
 func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	survey, err := filearchive.Measure(job.Files.Paths())
 	size := survey.Bytes
@@ -42,7 +43,7 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	for _, loss := range slices.Sorted(maps.Keys(survey.Losses)) {
 		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.Names(survey.Losses[loss]))
 	}
-	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // asking takes as long as trying
+	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // checking the space would take as long as the upload
 	if err != nil || job.Files.Empty() || smallVersion {                // the upload reports a file that it cannot read
 		return nil
 	}
@@ -63,7 +64,8 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	return nil
 }
 
-// ownSpaces returns what limits the uploads of this command: the depot, and the share of a limited key.
+// ownSpaces returns the quotas that apply to this command's uploads: the whole depot's, and for a limited key, that
+// key's share.
 func (c *Client) ownSpaces(ctx context.Context) []depot.Space {
 	usage := c.DepotUsage(ctx)
 	if usage == nil {

@@ -11,9 +11,11 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// stopOrders asks the machines to end orders that they have claimed, with one signature. Element i of machines belongs to
-// order i. It returns one addressee for each order, with the plane's record or with the reason why no stop was sent. An
-// older agent or a missing address does not keep the other orders from being stopped.
+// stopOrders asks machines to stop orders that they have already claimed, using one signature for all. machines[i] is
+// the machine of orders[i].
+//
+// It returns one addressee per order, with either the plane's updated record or the reason why no request was sent. An
+// old agent or a missing encryption key affects only that machine's order.
 func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orders []wire.OrderRecord) ([]*Addressee, error) {
 	addressees := make([]*Addressee, len(orders))
 	for i, o := range orders {

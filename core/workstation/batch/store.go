@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Store is what this computer keeps of its batches: records, tickets and uploads. The plane cannot read an order, so only
-// a record says what the command was. A Store is safe for concurrent use.
+// Store holds this workstation's records, tickets and uploads for the batches that it submitted. The plane cannot read
+// orders, so fleet needs these records to show or retry a command. A Store is safe for concurrent use.
 type Store struct {
 	plane   *localstate.Plane
 	dirs    localstate.BatchDirs
@@ -24,17 +24,18 @@ type Store struct {
 // NewStore returns the store in a plane's state.
 func NewStore(p *localstate.Plane) *Store { return &Store{plane: p, dirs: p.BatchDirs()} }
 
-// LocalRecord is this computer's record of a submission. Each record has a file of its own, so processes that add
+// LocalRecord is this workstation's record of a submission. Each record has a file of its own, so processes that add
 // machines to the same batch need no lock. If several records name a machine, the latest one counts.
 type LocalRecord struct {
 	Submission
-	// Files is empty if the files came from the depot.
+	// Files holds the local paths of the --file files. It is empty if the submission reused files that were already in
+	// the depot.
 	Files LocalFiles
 
-	file string // empty until the record is kept
+	file string // empty until the record is written
 }
 
-// storedRecord is the file of a LocalRecord. It has the paths in the place of Work.Files.
+// storedRecord is the on-disk form of a LocalRecord. It stores full local paths where Work.Files has only names.
 type storedRecord struct {
 	Submission
 	Work struct {
@@ -55,8 +56,11 @@ func (r *LocalRecord) stored() storedRecord {
 	return stored
 }
 
-// record reads the paths only if all are absolute, and if the digest says which content they must have. A released fleet
-// has copied the paths of a colleague's record into its own, and that colleague could leave out the digest.
+// record converts a stored record back to a LocalRecord.
+//
+// It trusts the stored paths only if they are all absolute and the record has a digest of their content. Older versions
+// of fleet copied paths from a colleague's record into the local one. Without the digest, that colleague could make a
+// retry upload any file from this workstation.
 func (stored *storedRecord) record(file string) *LocalRecord {
 	r := &LocalRecord{Submission: stored.Submission, file: file}
 	files := LocalFiles{stored.Work.Files}
@@ -99,7 +103,7 @@ type LocalRecords struct {
 
 type submittedOrder struct{ submitter, machine, id string }
 
-// Records returns the records that exist now.
+// Records returns an index of the local records. It does not see records that are written later.
 func (s *Store) Records() *LocalRecords {
 	all := &LocalRecords{store: s, files: map[string][]string{}, batches: map[string][]*LocalRecord{}, orders: map[submittedOrder]*LocalRecord{}}
 	for _, name := range s.dirs.Records.Files() {
@@ -111,7 +115,7 @@ func (s *Store) Records() *LocalRecords {
 	return all
 }
 
-// Of returns the records of the batches with this ID, the oldest first.
+// Of returns the records of all batches with this ID, oldest first.
 func (all *LocalRecords) Of(batch string) []*LocalRecord {
 	if list, read := all.batches[batch]; read {
 		return list
@@ -139,7 +143,7 @@ func (all *LocalRecords) OfOrder(o wire.OrderRecord) *LocalRecord {
 	return all.orders[submittedOrder{o.Submitter, o.Machine, o.ID}]
 }
 
-// Command returns the command of an order, or nil if this computer does not know it. For a script, it returns the
+// Command returns the command of an order, or nil if this workstation does not know it. For a script, it returns the
 // script's name and arguments.
 func (all *LocalRecords) Command(o wire.OrderRecord) []wire.Exact {
 	if s := all.OfOrder(o); s != nil {
@@ -148,13 +152,13 @@ func (all *LocalRecords) Command(o wire.OrderRecord) []wire.Exact {
 	return all.store.orderCommand(o.Machine, o.ID)
 }
 
-// orderCommand is the file MACHINE.ID, in which released programs keep the command of one order.
+// orderCommand is the content of a file named MACHINE.ID, in which older versions of fleet stored one order's command.
 type orderCommand struct {
 	ID   string       `json:"id"`
 	Argv []wire.Exact `json:"argv"`
 }
 
-// orderCommand returns the command that a released program has kept for an order, or nil.
+// orderCommand returns the command that an older version of fleet stored for an order, or nil.
 func (s *Store) orderCommand(machine, id string) []wire.Exact {
 	if !wire.IsMachineID(machine) || !wire.IsOrderID(id) {
 		return nil

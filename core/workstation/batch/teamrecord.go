@@ -16,33 +16,36 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// teamRecord is the record that a team with a chain keeps of each job on its shelf, under batches/HASH/RANDOM.
+// teamRecord describes one submitted Job, so that colleagues can see and retry it. A team with a chain stores it on its
+// shelf in the depot, under batches/HASH/RANDOM, encrypted for the team's key:
 //
-//	file = age(member || 0 || signature), for the team's key
+//	file = age(member || 0 || signature)
 //
-// The record's JSON is a member of the hash tree of its orders, so the signature for the orders covers it. Its schema keeps
-// it from passing for an order, and an order from passing for it.
+// "member" is the record's JSON as a leaf of the hash tree that also holds the orders, so one signature covers them all. The
+// Schema field stops a record from being mistaken for an order, and vice versa.
 //
-// Invariants (R52):
+// A colleague could write a false record for someone else's order, so these invariants apply (R52):
 //
-//   - Nobody sees a record unless a present or former key of the team has signed it for this team and this batch. It is
-//     always shown with its signer.
-//   - A record speaks only for the orders that it names, with their machines and their expiry time, and with their digests
-//     once a machine has signed one. It is stored before the plane gets the orders, so the oldest such record counts.
-//   - Once a machine has reported order.Evidence, only a record that has the order's signature and work speaks for it.
-//   - A record has no value of a variable, no input and no path of a local file.
+//   - fleet shows a record only if a current or former member signed it for this team and batch, and always names the signer.
+//   - A record applies only to the orders that it lists. The machine and expiry time must match, and so must the order's
+//     digest once the machine has signed a result. If several records match, the oldest wins: the true one was stored before
+//     the plane received the orders.
+//   - Once a machine has reported order.Evidence, a record applies only if it has the same signature and command as the order.
+//   - A record contains no variable values, standard input or local paths.
 type teamRecord struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
-	// Submission has no Submitter, and lists no machines.
+	// In a stored record, Submission has no Submitter, Machines or Missed. parseRecord derives the last two from
+	// Selected.
 	Submission
 	ExpiresAt time.Time         `json:"expires_at"`
 	Selected  []selectedMachine `json:"selected"`
 	Upload    *sharedUpload     `json:"upload,omitempty"`
-	// Author is wire.Order.Author. Only an upgraded team records it, because released programs refuse unknown fields.
+	// Author is the key that wrote the command, if another key signed it (see wire.Order.Author). Only an upgraded team
+	// records it, because older versions of fleet reject unknown fields.
 	Author string `json:"author,omitempty"`
 
-	// The reader sets the remaining fields.
+	// The remaining fields are not stored. They are set when the record is read.
 	key      string            // the fingerprint of the signer
 	digests  map[string]string // by machine
 	evidence string            // see order.Evidence
@@ -51,13 +54,13 @@ type teamRecord struct {
 
 const schemaRecord = "fleet.batch-record/v1"
 
-// selectedMachine is a machine that was selected.
+// selectedMachine is a machine that the job selected, whether or not it got an order.
 type selectedMachine struct {
 	wire.MachinePlace
 	Digest string `json:"digest,omitempty"` // see order.Ticket; empty if the machine got no order
 }
 
-// sharedUpload lets a colleague use and free the files of a batch. The fields are those of Upload.
+// sharedUpload holds what a colleague needs to reuse or delete a batch's uploaded files. See Upload for the fields.
 type sharedUpload struct {
 	Files wire.OrderFiles `json:"files"`
 	Until time.Time       `json:"until"`
@@ -70,25 +73,27 @@ func (sharedUpload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
 const (
 	recordsDir = depot.ShelfRecords
-	// withUpload ends the name of a record that has an Upload, so that fleet can free files without reading all records.
+	// withUpload is the name suffix of a record that has an Upload. It lets fleet find files to delete without
+	// downloading every record.
 	withUpload = ".files"
 )
 
-// recordDir returns what begins the names of the records of all batches with this ID.
+// recordDir returns the shelf directory that holds the records of all batches with this ID. The name is a keyed hash of
+// the ID.
 func recordDir(v *teamdir.View, batch string) string {
 	h := hmac.New(sha256.New, []byte(v.Chain.Identity))
 	h.Write([]byte(batch))
 	return fmt.Sprintf("%s%x/", recordsDir, h.Sum(nil)[:16])
 }
 
-// sealRecord returns the file for a member of a signed tree.
+// sealRecord encrypts a signed record for the given public keys, and returns the file to store.
 func sealRecord(readers []string, s signed) ([]byte, error) {
 	return depot.Seal(readers, bytes.Join([][]byte{s.content(), s.signature}, []byte{0}))
 }
 
 var errNoRecord = errors.New("it is not a batch record of this team")
 
-// parseRecord verifies the decrypted file of a record.
+// parseRecord parses a decrypted record, and verifies that a current or former member signed it for this team.
 func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	member, signature, _ := bytes.Cut(opened, []byte{0})
 	text, message, err := order.ParseMember(member)
@@ -108,7 +113,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
 		return nil, errNoRecord
 	}
-	if !isUnconfined(v, key) { // a limited key must not pass its work off as that of another key
+	if !isUnconfined(v, key) { // a limited or removed key must not attribute its command to another key
 		m.Author = ""
 	}
 	m.evidence = order.Evidence(message, key, m.sample())
@@ -124,7 +129,8 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	return m, nil
 }
 
-// sample returns an order with all that the record says of its work.
+// sample rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
+// reports. Variable values and input are placeholders.
 func (m *teamRecord) sample() *wire.Order {
 	job := Job{Work: m.Work, Values: Values{Env: map[string]wire.Exact{}, Input: m.InputDigest}}
 	for _, name := range m.Variables {
@@ -133,12 +139,13 @@ func (m *teamRecord) sample() *wire.Order {
 	return job.Sample(m.At)
 }
 
-// describes reports whether the record speaks for an order of the plane.
+// describes reports whether this is a true record of the order: it lists the order, and matches any evidence that the
+// machine reported.
 func (m *teamRecord) describes(o wire.OrderRecord) bool {
 	return m.names(o) && (o.Proof.Evidence == "" || o.Proof.Evidence == m.evidence)
 }
 
-// names reports whether the record claims to speak for an order.
+// names reports whether the record lists this order. Unlike describes, it does not check the machine's evidence.
 func (m *teamRecord) names(o wire.OrderRecord) bool {
 	digest, named := m.digests[o.Machine]
 	sameOrder := m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)

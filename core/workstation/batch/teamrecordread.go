@@ -18,15 +18,16 @@ import (
 )
 
 const (
-	// A command waits for records for recallWithin, plus recallPerBatch for each batch.
+	// Reading records times out after recallWithin, plus recallPerBatch for each batch.
 	recallWithin   = 30 * time.Second
 	recallPerBatch = 100 * time.Millisecond
-	// maxLimitedRecords is how many bytes of records one command keeps of a key that is limited or removed.
+	// maxLimitedRecords limits how many bytes of records a command holds in memory from one limited or removed key, so
+	// that such a key cannot exhaust a colleague's memory.
 	maxLimitedRecords = 64 << 20
 )
 
-// TeamRecords reads what a team remembers of its batches. It reads each batch once. It is not safe for concurrent use. A nil
-// value knows nothing.
+// TeamRecords reads and caches the team's records of batches from the depot. It is not safe for concurrent use. A nil
+// *TeamRecords behaves as if there were no records.
 type TeamRecords struct {
 	progress Printer
 	team     *teamdir.View
@@ -34,11 +35,12 @@ type TeamRecords struct {
 	records  map[string][]*teamRecord // by recordDir, the oldest first
 	kept     map[string]int           // bytes by signer; see maxLimitedRecords
 
-	locked bool // a record is sealed for a key that this computer lacks
+	locked bool // the user was told that this workstation is missing the team's key
 	failed bool // Recall has reported an error
 }
 
-// TeamRecords returns the records in a depot, or nil unless the plane's team has a chain. d may be nil.
+// TeamRecords returns a reader for the team's records in d. It returns nil if d is nil, or if the plane has no team
+// with a chain.
 func (f *Finder) TeamRecords(d *localstate.Depot) *TeamRecords {
 	if !f.Plane.Team().Mode().HasChain() || d == nil {
 		return nil
@@ -135,7 +137,7 @@ func (m *TeamRecords) noteRefused(err error) {
 	}
 }
 
-// ofOrder returns the record that speaks for an order, or nil. The caller has loaded its batch.
+// ofOrder returns the oldest record that describes an order, or nil. The order's batch must be loaded already.
 func (m *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
 	if m == nil {
 		return nil
@@ -147,7 +149,7 @@ func (m *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
 	return nil
 }
 
-// ofAll returns the records that speak for the orders, the oldest first.
+// ofAll returns the records that describe the orders, oldest first and without duplicates.
 func (m *TeamRecords) ofAll(orders []wire.OrderRecord) (records []*teamRecord) {
 	for _, o := range orders {
 		if found := m.ofOrder(o); found != nil && !slices.Contains(records, found) {
@@ -158,8 +160,8 @@ func (m *TeamRecords) ofAll(orders []wire.OrderRecord) (records []*teamRecord) {
 	return records
 }
 
-// Recall sets Signer, and Argv if it is missing, in the orders that the team remembers. A failure is only a note, and
-// ends the requests to the depot.
+// Recall fills in each order's Signer, and its Argv if that is missing, from the team's records. If the depot fails, it
+// prints a message, and later calls do nothing.
 func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	if m == nil || m.failed {
 		return
@@ -187,7 +189,8 @@ func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	}
 }
 
-// noteFalseRecords names, once each, the records that claim an order whose machine contradicts them.
+// noteFalseRecords warns about records that list this order but do not match what the machine says it ran. It reports
+// each record once.
 func (m *TeamRecords) noteFalseRecords(o wire.OrderRecord) {
 	for _, record := range m.records[recordDir(m.team, o.Batch)] {
 		if record.names(o) && !record.noted {
@@ -211,7 +214,7 @@ func (m *TeamRecords) signer(of *teamRecord) (name string, removed bool) {
 	return name, true
 }
 
-// Records returns the records of orders that Recall has seen.
+// Records returns the team's records for these orders, for display. Call Recall with the orders first.
 func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	for _, found := range m.ofAll(orders) {
 		r := found.shown()
@@ -221,7 +224,7 @@ func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRe
 	return records
 }
 
-// shown returns what colleagues see of the record, except for its signer.
+// shown converts the record for display. The caller fills in the signer's name.
 func (m *teamRecord) shown() wire.BatchRecord {
 	return wire.BatchRecord{Order: m.Order, Key: m.key, SignedAt: wire.Time{Time: m.At}, Argv: m.Work.Argv,
 		Options: optionWords(&m.Submission), Selector: selectorWords(m.Filter), Scripts: scriptsOf(m.Work)}

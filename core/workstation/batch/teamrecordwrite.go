@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// recordKeptFor is how long a record outlasts its orders' expiry time. The plane keeps an order for 30 days after its
-	// end, and an order that has started in time can end later.
+	// recordKeptFor is how long the depot keeps a record after its orders expire. It covers the 30 days for which the
+	// plane keeps a finished order, plus a day for an order that starts just before it expires.
 	recordKeptFor = 31 * 24 * time.Hour
 	// storeWithin is how long a submission waits for the depot to take its records.
 	storeWithin = time.Minute
 )
 
-// recordDraft is the record of one job on its way to the shelf.
+// recordDraft is a job's team record while it is being signed and uploaded.
 type recordDraft struct {
 	job    *Job
 	name   string
@@ -29,8 +29,8 @@ type recordDraft struct {
 	stored bool
 }
 
-// extraFileLife returns how much longer than usual the room of a plan lasts, so that a colleague can retry with its files for
-// as long as the plane keeps the batch.
+// extraFileLife returns how much longer than usual to reserve depot storage for a team's batch with files. The aim is
+// that a colleague can retry the batch with those files for as long as the plane keeps it.
 func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.KeptFiles == nil })
 	if !uploads || !p.by.Plane.Team().Mode().HasChain() {
@@ -40,7 +40,8 @@ func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 	return min(recordKeptFor, depot.MaxRoomLife-clocksDiffer-time.Until(expires)) - outputLife
 }
 
-// draftTeamRecords writes the record of each job that has room in the depot of a team with a chain.
+// draftTeamRecords prepares an unsigned team record for each job whose orders use the depot. It does nothing unless the
+// team has a chain.
 func (p *Plan) draftTeamRecords(now time.Time) error {
 	team := p.by.Plane.Team()
 	if !team.Mode().HasChain() {
@@ -99,7 +100,8 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 
 func (c *Client) shelf() depot.Shelf { return c.Depot.Shelf(string(c.Plane.Team().Chain.Identity)) }
 
-// storeTeamRecords stores the records. The orders work without them, so a failure is only a note.
+// storeTeamRecords uploads the signed records. It only prints a message on failure, because the orders work without
+// them.
 func (p *Plan) storeTeamRecords(ctx context.Context) {
 	c := p.by
 	if c.lacksList {
@@ -120,8 +122,8 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 	}
 }
 
-// deleteUnusedTeamRecords removes the records that speak for no order, because the plane has refused the orders or had them
-// already.
+// deleteUnusedTeamRecords deletes the uploaded records that describe no order, because the plane refused the orders or
+// already had them from an earlier submission.
 func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()

@@ -19,7 +19,7 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 	o.Machine = a.ID
 	o.Audience = a.address.Audience
 	o.Recipient = a.address.Recipient
-	o.InTurn = work.InTurn && !a.older // the plane alone keeps the sequence for an older agent
+	o.InTurn = work.InTurn && !a.older // an older agent does not know the field, so only the plane enforces the sequence
 	o.Each = a.each
 	if a.older && len(o.Script) > 0 {
 		o.Argv = WrappedScript(work.Script, work.Argv)
@@ -29,15 +29,15 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 	return o
 }
 
-// Sample is orderspec.Work.Sample with the job's values.
+// Sample returns a stand-in order for the job, for checking against a key's limits (see orderspec.Work.Sample).
 func (j *Job) Sample(now time.Time) *wire.Order {
 	o := j.Work.Sample(j.Values.Env, j.Values.Input, now)
 	o.ID = j.FirstOrder
 	return o
 }
 
-// scriptWrapper saves its standard input in a private file, and runs that file with an interpreter (%s). The traps
-// remove the file, also after a time limit.
+// scriptWrapper saves its standard input to a private file, and runs that file with an interpreter (%s). The traps
+// remove the file even if the command is terminated by a timeout.
 const scriptWrapper = `f=$(mktemp) || exit 126; trap 'rm -f "$f"' EXIT; trap 'exit 143' TERM; cat >"$f" || exit 126; %s "$f" "$@" </dev/null`
 
 // IsScriptWrapper reports whether a shell script is the one with which an older agent runs a --script.
@@ -46,9 +46,10 @@ func IsScriptWrapper(script string) bool {
 	return strings.HasPrefix(script, start) && strings.HasSuffix(script, end)
 }
 
-// WrappedScript returns the command that runs a script from its standard input, for fleet exec and for an agent that does not
-// know wire.Order.Script. argv has the script's name and arguments. The command names the interpreter itself, because the
-// temporary directory may not allow programs.
+// WrappedScript returns a command that reads a script from standard input and runs it. It is used by fleet exec, and
+// for agents that are too old for wire.Order.Script. argv holds the script's name and arguments.
+//
+// The command calls the script's interpreter explicitly, because the temporary directory may be mounted noexec.
 func WrappedScript(script []byte, argv []wire.Exact) []wire.Exact {
 	var quoted []string
 	for _, word := range interpreter(script) {

@@ -14,15 +14,18 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Tickets is what this computer needs to verify the results of one submission. Its file is ORDER.RANDOM. The name has the
-// order's ID and not the batch's, because the plane says to which batch an order belongs.
+// Tickets holds what this workstation needs to verify the results of one submission: each order's digest and challenge.
+//
+// The file is named ORDER.RANDOM, after the order's ID rather than the batch's. The plane reports which batch an order
+// belongs to, and could otherwise hide a ticket by naming the wrong batch.
 type Tickets struct {
 	Order    string                  `json:"order"`
 	At       time.Time               `json:"at"`
 	Machines map[string]order.Ticket `json:"machines"`
 }
 
-// ticketIndex lets a command read each record of a submission once. It is empty until it is needed, and after a write.
+// ticketIndex caches tickets and local records, so that a command reads each file once. It is filled on demand, and the
+// tickets are reloaded after a write.
 type ticketIndex struct {
 	mu        sync.Mutex
 	files     map[string][]string   // by the ID of the order
@@ -30,7 +33,7 @@ type ticketIndex struct {
 	submitted *LocalRecords
 }
 
-// keepTickets stores the tickets of orders that the plane has, or may have.
+// keepTickets writes a new file of tickets.
 func (s *Store) keepTickets(t *Tickets) error {
 	x := &s.tickets
 	x.mu.Lock()
@@ -54,11 +57,12 @@ type datedTicket struct {
 	at time.Time
 }
 
-// hasTicket reports whether this computer has a ticket for an order.
+// hasTicket reports whether this workstation has a ticket for an order.
 func (s *Store) hasTicket(machine, id string) bool { return len(s.ticketsOf(machine, id)) > 0 }
 
-// ticketsOf returns the tickets of the command that this computer has last submitted with an ID, the oldest first. A
-// repeated submission has the same digest and another challenge.
+// ticketsOf returns this workstation's tickets for an order, oldest first. There can be several, because resubmitting
+// the same command creates a ticket with the same digest but a new challenge. If the ID was reused for a different
+// command, only the latest command's tickets are returned.
 func (s *Store) ticketsOf(machine, id string) (tickets []datedTicket) {
 	for _, t := range s.readTickets(id) {
 		ticket, has := t.Machines[machine]
@@ -96,8 +100,8 @@ func (s *Store) readTickets(id string) []*Tickets {
 	return slices.Clone(x.read[id])
 }
 
-// submittedAt returns when this computer has submitted an order, or zero. Released programs keep no tickets, so their
-// records count too.
+// submittedAt returns when this workstation submitted an order, or the zero time if it did not. Older versions of fleet
+// wrote no tickets, so it falls back to the local records.
 func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	if tickets := s.ticketsOf(machine, id); len(tickets) > 0 {
 		return tickets[0].at
@@ -121,8 +125,8 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	return at
 }
 
-// keepTickets stores what verifies the results of the orders that the plane has, or may have. It then verifies the results
-// that the plane has sent already. A failure to store does not stop the submission.
+// keepTickets stores a ticket for each order that the plane accepted or may have accepted. It then verifies any results
+// that the plane already returned, as happens on a resubmission. Failing to store tickets does not fail the submission.
 func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 	store := p.by.Store
 	byOrder := map[string]*Tickets{}
@@ -146,7 +150,7 @@ func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 	}
 	for _, tickets := range byOrder {
 		if err := store.keepTickets(tickets); err != nil {
-			p.by.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord has told the person of the failing disk
+			p.by.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord already warned about the disk
 		}
 	}
 	for _, a := range withoutError(addressees) {

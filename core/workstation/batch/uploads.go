@@ -18,20 +18,21 @@ import (
 
 const uploadPrefix = "upload."
 
-// Upload is the local record of the files that this computer has put into a depot for a batch.
+// Upload is the local record of the files that this workstation has put into a depot for a batch.
 type Upload struct {
 	Batch string `json:"batch"`
-	// Submitter and Machines are set once the plane has accepted orders. Machines is the most that it has accepted at once.
+	// Submitter and Machines are set once the plane accepts orders that use the upload. Machines is the largest number
+	// accepted in one submission. The files are kept unless the plane shows at least that many orders.
 	Submitter string    `json:"submitter,omitempty"`
 	Machines  int       `json:"machines,omitempty"`
 	Depot     string    `json:"depot"` // see localstate.Depot.Name
-	Until     time.Time `json:"until"` // when the URLs end
-	// Slot and Token are a depot.Receipt. They are empty for a bucket.
+	Until     time.Time `json:"until"` // when the URLs expire
+	// Slot and Token form the depot.Receipt that is needed to delete the files. They are empty for an S3 bucket.
 	Slot  string           `json:"slot,omitempty"`
 	Token string           `json:"token,omitempty"`
 	Files *wire.OrderFiles `json:"files,omitempty"` // nil until the upload is complete
 
-	file string // empty until the record is kept
+	file string // empty until the record is written
 }
 
 // Format implements fmt.Formatter, because the record contains secrets.
@@ -53,8 +54,8 @@ func (s *Store) dropUpload(u *Upload) error {
 	return durable.Remove(s.dirs.Uploads.Path(u.file))
 }
 
-// Uploads returns the records of the files in a depot. It removes the records that have expired, and skips those that
-// it cannot read.
+// Uploads returns the records of this workstation's uploads to a depot. It deletes expired records, and skips
+// unreadable ones.
 func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 	for _, name := range s.dirs.Uploads.Files() {
 		u := &Upload{file: name}
@@ -69,7 +70,8 @@ func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 	return list
 }
 
-// useUploads keeps other commands from freeing files, until the caller's orders are at the plane.
+// useUploads takes a shared lock that stops other commands from deleting uploaded files. Hold it until the plane has
+// the orders that refer to them.
 func (s *Store) useUploads(ctx context.Context) (unlock func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -82,7 +84,8 @@ func (s *Store) useUploads(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// ownUploads lets the caller free files. It fails at once while another command uses or frees them.
+// ownUploads takes the exclusive lock that is needed to delete uploaded files. It fails immediately if another command
+// holds either lock.
 func (s *Store) ownUploads() (unlock func(), err error) { return s.lockUploads(syscall.LOCK_EX) }
 
 func (s *Store) lockUploads(how int) (unlock func(), err error) {

@@ -23,7 +23,8 @@ type Values struct {
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
 func (Values) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
 
-// addDigests stores the names of the variables and the digests in a record.
+// addDigests stores the variables' names in a record, with salted digests of their values and of standard input. A
+// retry can then check that it was given the same values.
 func (v Values) addDigests(s *Submission) {
 	if len(v.Env) == 0 && len(v.Input) == 0 {
 		return

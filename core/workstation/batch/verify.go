@@ -6,8 +6,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// verifyResult turns an order that the plane calls done into an interrupted one, if its machine must have signed the
-// result and has not (R48). It also learns the machine's key from the result of an order of this computer.
+// verifyResult checks the machine's signature on an order that the plane reports as done (R48). If a signature is
+// required but missing or invalid, the plane may have made the result up, so verifyResult changes the order's state to
+// interrupted.
+//
+// If this workstation submitted the order and does not know the machine's signing key yet, it first learns the key from
+// the result.
 func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	if o.State != wire.OrderDone || o.Exit == nil {
 		return nil
@@ -22,7 +26,7 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	}
 	signed := order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
 	if signed {
-		s.plane.Machines().ExpectProofs() // a state that cannot be written must not hide a good result
+		s.plane.Machines().ExpectProofs() // ignore a write error, which must not hide a valid result
 	}
 	sameCommand := len(tickets) == 0 || tickets[0].Digest == o.Proof.Digest
 	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.Machines().ExpectsProofs()
@@ -36,8 +40,11 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	return nil
 }
 
-// learnKey records the key for which a machine vouches, unless it has one. An order from before a rollback teaches
-// nothing.
+// learnKey stores a machine's signing key from a result, if none is known yet. The result proves that the key is the
+// machine's by answering a challenge that only the machine could decrypt.
+//
+// It ignores orders that were submitted before the key was last forgotten, as after an agent rollback, because the
+// current agent may no longer sign.
 func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	if o.Proof.Voucher == "" || len(tickets) == 0 {
 		return nil
@@ -57,8 +64,9 @@ func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	return nil
 }
 
-// OrderSigner returns the key that must have signed for an order. It is empty if no key is recorded. It is also empty if
-// this computer has submitted the order before it had the key, because an older agent may have run it.
+// OrderSigner returns the key with which the machine must have signed an order's result, or "" if no signature is
+// required. None is required if the machine's key is unknown, or if this workstation submitted the order before it
+// learned the key, because an older agent may have run it.
 func (s *Store) OrderSigner(machine, batch, order string) (machinekey.Public, error) {
 	record, err := s.plane.Machines().KeyRecord(machine)
 	if err != nil || record.Key == "" {

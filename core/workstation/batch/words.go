@@ -37,7 +37,7 @@ func (w *words) addSeconds(flag string, seconds int64) {
 	w.addIf(seconds > 0, flag, (time.Duration(seconds) * time.Second).String())
 }
 
-// optionWords returns wire.BatchRecord.Options.
+// optionWords reconstructs a submission's fleet run flags, for wire.BatchRecord.Options.
 func optionWords(s *Submission) []string {
 	var w words
 	work := s.Work
@@ -72,7 +72,7 @@ func optionWords(s *Submission) []string {
 	return w
 }
 
-// selectorWords returns wire.BatchRecord.Selector.
+// selectorWords reconstructs the command-line arguments that selected the machines, for wire.BatchRecord.Selector.
 func selectorWords(f *wire.MachineFilter) []string {
 	if f == nil {
 		return nil
@@ -94,7 +94,7 @@ func selectorWords(f *wire.MachineFilter) []string {
 	return w
 }
 
-// scriptsOf returns wire.BatchRecord.Scripts.
+// scriptsOf returns the main, verify and undo scripts, for wire.BatchRecord.Scripts.
 func scriptsOf(work orderspec.Work) (scripts []wire.RecordedScript) {
 	add := func(phase string, s *wire.OrderScript) {
 		if s != nil {

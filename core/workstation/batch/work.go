@@ -7,14 +7,14 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// Work travels: a version of a release and a team's record bring it from other keys, also from limited ones. It must
-// therefore never choose what this computer reads (R52, R53). Two types keep that apart:
+// A Work can come from a release or a team's record that someone else wrote, possibly with a limited key. If it could hold
+// local paths, that author could make a colleague's fleet upload ~/.ssh/id_ed25519 (R52, R53). Two types prevent this:
 //
-//   - Work has only a orderspec.FileName for each file. No function opens a orderspec.FileName.
-//   - Only LocalFiles are read. No document decodes into them. They come from the command line, or from a LocalRecord.
+//   - Work holds only an orderspec.FileName for each file, and no function opens a FileName.
+//   - fleet reads only LocalFiles, which cannot be decoded from a document. They come from the command line or a LocalRecord.
 
-// Submission describes one command that was submitted to some machines of a batch. It has what a retry needs, except for
-// the paths of files, and for the values of variables and standard input, which may be secrets.
+// Submission describes one command that was submitted to some machines of a batch. It holds everything that a retry
+// needs, except local file paths, and the variable values and standard input, which may be secret.
 type Submission struct {
 	Batch     string    `json:"batch"`
 	Submitter string    `json:"submitter"`
@@ -22,11 +22,11 @@ type Submission struct {
 	// FirstOrder is the ID of the orders in the first round of the batch, and Order is their ID in this submission.
 	FirstOrder string `json:"stem"`
 	Order      string `json:"order"`
-	// Machines has the IDs of the machines whose orders the plane has, or may have. Missed lists the other selected
-	// machines.
+	// Machines holds the IDs of the machines whose orders the plane accepted, or may have accepted. Missed lists the
+	// selected machines that got no order.
 	Machines []string            `json:"machines"`
 	Missed   []wire.MachinePlace `json:"missed,omitempty"`
-	// Filter selected the machines. It is empty for --all, and nil if the person named them.
+	// Filter selected the machines. It is empty for --all, and nil if the user named them.
 	Filter *wire.MachineFilter `json:"filter,omitempty"`
 	Work   orderspec.Work      `json:"work"`
 
@@ -38,7 +38,8 @@ type Submission struct {
 	InputDigest     []byte   `json:"input_digest,omitempty"`
 }
 
-// LocalFiles are files and directories of this computer that its user has chosen to send. The zero value has none.
+// LocalFiles holds the paths of files and directories that this workstation's user chose to send. The zero value is
+// empty.
 type LocalFiles struct{ paths []wire.Exact }
 
 // ChooseFiles returns the files at these absolute paths. The paths must never come from a document or from the plane.
@@ -61,7 +62,7 @@ func (f LocalFiles) Paths() (paths []string) {
 	return paths
 }
 
-// Names returns the value of Work.Files.
+// Names returns the files' base names, for Work.Files.
 func (f LocalFiles) Names() (names []orderspec.FileName) {
 	for _, path := range f.paths {
 		names = append(names, orderspec.LastName(path))

@@ -21,7 +21,7 @@ type UnexplainedKey struct {
 type confirmations struct {
 	inForce   *teamlist.InForce              // nil if it is unclear which member list is current
 	names     map[string]string              // by ID
-	addresses map[string]string              // encryption keys by ID, only for machines that do not have the latest member list
+	addresses map[string]string              // order.Address strings by ID, only for machines without the latest member list
 	reports   map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
@@ -88,7 +88,7 @@ func (c confirmations) followsChain(report wire.MachineSigners) bool {
 // have been given access with fleet signers add.
 func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
 	counts := func(key wire.Signer) bool {
-		mayBeHere := address == "" || key.CountsOn(address) // --on identifies machines by encryption key, so without it assume a match
+		mayBeHere := address == "" || key.CountsOn(address) // --on identifies machines by audience, so assume a match if that is unknown
 		return mayBeHere && !key.ViewsOnly()
 	}
 	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {

@@ -34,7 +34,7 @@ type Leftovers struct {
 // Restored describes the backup from which a server was restored.
 type Restored struct {
 	BackupAt time.Time
-	// Saved lists the member list digest and key fingerprints that the backup contained (depot.RestoreState.Saved). If
+	// Saved lists the member list digests and key fingerprints that the backup contained (depot.RestoreState.Saved). If
 	// it is empty, every key in the team is treated as added after the backup.
 	Saved []string
 	// IsOpen is true if the restored plane is already back in use. Users may have changed it since, so CatchUp then

@@ -70,8 +70,8 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 
 // Limit restricts keys to the machines that match the scope now, and also returns those machines.
 //
-// The limit identifies each machine by wire.MachineTag rather than by name, because the depot can read the member list.
-// The tag is computed from the stored encryption key, so a machine that has none is left out.
+// The limit identifies each machine by a hash of its audience (wire.MachineTag) rather than by name, because the depot
+// can read the member list. A machine that has not joined has no known audience, and is left out.
 func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
 	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.Confined() || key.ViewsOnly() }) {
 		return nil, nil, fault.Usagef("--on needs --allow, --allow-script or --allow-fetch")

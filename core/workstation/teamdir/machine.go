@@ -25,7 +25,7 @@ type Machine struct {
 	// Deleted marks a deleted machine. Simply removing the entry's file would not work, because a missing file has no
 	// signature.
 	Deleted bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
-	Address string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key for the machine's orders
+	Address string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key and audience for orders (an order.Address)
 	// Key is the machine's signing key. Only a team with a chain has it.
 	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
 	// Labels holds the labels that members signed. Only a team with a chain records them.

@@ -5,10 +5,11 @@ import (
 	"crypto/sha256"
 )
 
-// digestRounds makes it slow to guess a short password from its digest, and costs a submission some milliseconds.
+// digestRounds is the PBKDF2 iteration count. It slows down guessing a short password from its digest, and adds some
+// milliseconds to a submission.
 const digestRounds = 100_000
 
-// SlowDigest returns a salted digest, or nil for an empty value.
+// SlowDigest returns a salted PBKDF2 digest of a value that may be secret, or nil if the value is empty.
 func SlowDigest(salt, value []byte) []byte {
 	if len(value) == 0 {
 		return nil

@@ -14,26 +14,28 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Codes of the errors for a machine that gets no order because of --each.
+// Error codes for a machine that gets no order because its per-machine file (--each) is missing, or must not be sent to
+// it yet.
 const (
 	CodeNoEntry  = "no_entry"
 	CodeWithheld = "entry_withheld"
 )
 
-// CodeEntryAmbiguous is the code of the error for a machine that matches the entries of two labels.
+// CodeEntryAmbiguous is the error code for a machine whose labels match more than one per-machine file.
 const CodeEntryAmbiguous = "entry_ambiguous"
 
-// IsLabelEntry reports whether the name of an entry has the form KEY=VALUE.
+// IsLabelEntry reports whether a per-machine file is named after a label, in the form KEY=VALUE.
 func IsLabelEntry(name string) bool {
 	key, value, found := strings.Cut(name, "=")
 	return found && wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil
 }
 
-// IsEntryName reports whether a name can stand for a machine or a label.
+// IsEntryName reports whether a name is valid for a per-machine file: a machine's name or a label.
 func IsEntryName(name string) bool { return wire.CheckName(name) == nil || IsLabelEntry(name) }
 
-// ChooseEntry returns the name of a machine's entry: its own name if that exists, or else its one label that exists. If
-// nothing exists, it returns the machine's name.
+// ChooseEntry returns the name of the per-machine file that a machine gets. A file named after the machine wins.
+// Otherwise it picks the file named after one of the machine's labels, such as site=moor, and fails if several match.
+// If none exists, it returns the machine's name.
 func ChooseEntry(machine string, labels map[string]string, exists func(name string) bool) (string, error) {
 	if exists(machine) {
 		return machine, nil
@@ -55,8 +57,9 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 		WithSteps(remedy.Fix("remove one of these labels, or add a file named after the machine"))
 }
 
-// NearMiss completes the error for a machine without an entry, if a name differs only in letter case, in '_' for '-', or
-// by an extension. Otherwise it returns "".
+// NearMiss helps to explain why a machine has no per-machine file. If one of "names" differs from the machine's name
+// only in case, '_' for '-', or an extension, it returns a suffix for the error, such as `, only "web_1.conf"`.
+// Otherwise it returns "".
 func NearMiss(machine string, names []string) string {
 	plain := func(name string) string {
 		return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(name), "_", "-")) + "."
@@ -72,13 +75,14 @@ func NearMiss(machine string, names []string) string {
 // systemFiles are those that file managers leave in any directory.
 var systemFiles = []string{".DS_Store", "Thumbs.db", "desktop.ini"}
 
-// IsStray reports whether a name in the directory of --each comes from a program, as .git does.
+// IsStray reports whether a name in the --each directory should be ignored because a tool created it, such as .git or
+// Thumbs.db.
 func IsStray(name string) bool {
 	return strings.HasPrefix(name, ".") || slices.Contains(systemFiles, name)
 }
 
-// SameEntry reports whether two archives of entries have the same content. Of a mode it compares only the owner's
-// executable bit, as git does, because the rest comes from a person's umask.
+// SameEntry reports whether two archives of per-machine files have the same content. Like git, it compares only the
+// owner's executable bit of each mode, because the other bits depend on the user's umask.
 func SameEntry(x, y []byte) bool {
 	first, errFirst := entryFiles(x)
 	second, errSecond := entryFiles(y)

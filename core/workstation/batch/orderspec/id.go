@@ -7,14 +7,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// FirstOrderID returns the ID of the first orders of a batch whose ID a person chose. It differs from person to person, so
-// that two batches with the same ID can reach the same machine.
+// FirstOrderID returns the order ID for the first round of a batch whose ID the user chose. It appends a hash of the
+// user's name, so that two users can send the same machine batches with the same ID.
 func FirstOrderID(batch, person string) string {
 	sum := sha256.Sum256([]byte(person))
 	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
 }
 
-// OrderID returns the ID of the orders of one round.
+// OrderID returns the order ID for a round of a batch: "first" for round 0, and "first.r2" for the second retry.
 func OrderID(first string, round int) string {
 	if round == 0 {
 		return first

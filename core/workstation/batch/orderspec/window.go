@@ -15,8 +15,8 @@ import (
 // UsualExpiry is how long an order waits for its machine without --expires.
 const UsualExpiry = 7 * 24 * time.Hour
 
-// Window says when an order may start, as the person has typed it. A text is a duration from now or a time, and counts only
-// if it is set.
+// Window holds the unparsed flags --not-before, --expires and --window, which say when an order may start. NotBefore
+// and Expires are each a time or a duration from now. Each value is used only if its Set field is true.
 type Window struct {
 	NotBefore, Expires       string
 	NotBeforeSet, ExpiresSet bool
@@ -25,7 +25,8 @@ type Window struct {
 	DailySet bool
 }
 
-// Apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.
+// Apply parses the flags and stores the result in w. In a retry, w starts with the previous round's times, and only the
+// flags that are set override them.
 func (o *Window) Apply(w *Work, now time.Time) error {
 	err := o.ApplyDaily(w)
 	if err != nil {
@@ -70,11 +71,12 @@ func (o *Window) ApplyDaily(w *Work) (err error) {
 	return nil
 }
 
-// justPassed is how long ago --not-before may be without a window. It allows for a script that passes the present time.
+// justPassed is how far in the past --not-before may be, so that a script can pass the current time.
 const justPassed = 5 * time.Minute
 
-// checkPassed refuses a start that has passed, because a wrong date would run at once what was meant for the night. If
-// --expires names a time too, the two describe a window that is open.
+// checkPassed rejects a --not-before in the past, because a mistyped date would immediately run something that was
+// meant for tonight. It allows one if --expires is an absolute time too, since the two then describe a maintenance
+// period that has already begun.
 func (o *Window) checkPassed(start, now time.Time) error {
 	_, relative, err := parseTime(o.Expires, now)
 	if now.Sub(start) <= justPassed || (err == nil && !relative) {
@@ -107,7 +109,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	}
 	w.Until = end
 	if relative && !o.NotBeforeSet {
-		w.Until = time.Time{} // no window, so a retry gets the same time again
+		w.Until = time.Time{} // store only the duration, so that a retry gets the same lifetime again
 	}
 	return nil
 }

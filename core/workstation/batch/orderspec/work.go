@@ -1,6 +1,8 @@
-// Package orderspec describes what an order does and when, as plain values. Package batch signs and submits such orders.
+// Package orderspec describes what an order does and when, as plain values. Package batch signs and submits such
+// orders.
 //
-// The package must not read files or use the network, so that code which only decides can depend on it.
+// This package must not read files or use the network, so that pure decision code such as the release planner can
+// import it.
 package orderspec
 
 import (
@@ -13,8 +15,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Work is a command and its options. It can come from another key, so it has no path of this computer. The fields that
-// wire.Order has too mean the same here.
+// Work is a command and its options. It may have been written by someone else, so it never contains local paths. Fields
+// that also exist in wire.Order have the same meaning.
 type Work struct {
 	Argv      []wire.Exact     `json:"argv"`
 	Script    []byte           `json:"script,omitempty"`
@@ -31,35 +33,38 @@ type Work struct {
 	Files       []FileName   `json:"files,omitempty"`
 	FilesSHA256 string       `json:"files_sha256,omitempty"`
 	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
-	// Phases makes a fleet without phases skip the whole record, so that it cannot retry a change without its undo.
+	// Phases holds the verify, undo and reboot steps. An older fleet rejects a record with this unknown field, which is
+	// intended: it would otherwise retry the change without its undo.
 	Phases *wire.OrderPhases `json:"phases,omitempty"`
 	// Release is set if the work is a version of a release.
 	Release *wire.ReleaseMark `json:"release,omitempty"`
-	// Each is the name under which each machine gets its entry of --each.
+	// Each is the name under which each machine receives its per-machine file (--each).
 	Each wire.Exact `json:"each,omitempty"`
-	// GuardFiles is set if a limited key has chosen the files, and another key signs the work.
+	// GuardFiles is set if a limited key chose the files but another key signs the order. The machine then treats the
+	// files as it would in the limited key's own order.
 	GuardFiles bool `json:"guarded,omitempty"`
-	// Until is an expiry time that the person chose. If it is zero, an order expires Life after it is signed.
+	// Until is an expiry time that the user chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
 	Life  time.Duration `json:"life_ns,omitempty"`
 }
 
-// FileName is the name under which a file arrives on a machine. It is not a path of this computer.
+// FileName is the name under which a file arrives on a machine. It is not a path of this workstation.
 type FileName struct{ name wire.Exact }
 
-// LastName returns the name for a path. The name is empty for the root directory, so that no name is an absolute path.
+// LastName returns a path's base name as a FileName. For "/" it returns an empty name, so that a FileName is never an
+// absolute path.
 func LastName(path wire.Exact) FileName {
 	name := strings.TrimPrefix(filepath.Base(string(path)), "/")
 	return FileName{wire.Exact(name)}
 }
 
-// String returns the name, for people.
+// String returns the name for display.
 func (n FileName) String() string { return string(n.name) }
 
 // MarshalJSON implements json.Marshaler.
 func (n FileName) MarshalJSON() ([]byte, error) { return n.name.MarshalJSON() }
 
-// UnmarshalJSON implements json.Unmarshaler. It keeps only the last name of a path.
+// UnmarshalJSON implements json.Unmarshaler. If the document contains a path, it keeps only the base name.
 func (n *FileName) UnmarshalJSON(text []byte) error {
 	var path wire.Exact
 	err := path.UnmarshalJSON(text)
@@ -99,7 +104,8 @@ func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wi
 // CarriesFiles reports whether the work needs a depot.
 func (w *Work) CarriesFiles() bool { return len(w.Files) > 0 || len(w.Fetch) > 0 }
 
-// Sample returns an order that has the parts by which the limits of a key judge the work. It is for no machine.
+// Sample returns a stand-in order with every field that a key's limits can restrict, so that the work can be checked
+// against those limits. It is not addressed to any machine.
 func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
 	o := w.Order(env, input, now)
 	if w.Each != "" {
@@ -114,8 +120,11 @@ func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *w
 	return o
 }
 
-// Confine prepares the work of another key for this person's signature. It returns an error unless that key may order it
-// now. For a limited key, it changes the work as a machine does for that key's own order. It changes Argv and Phases in place.
+// Confine prepares work that the key "by" wrote for signing with another key, without giving "by" any extra rights. It
+// returns an error unless "by" could order the work itself now.
+//
+// Machines apply extra restrictions to a limited key's own orders, but will not see that key on this one. So Confine
+// applies those restrictions here, modifying Argv and Phases in place.
 func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
 	sample := w.Sample(env, input, now)
 	if err := order.Allows(by, sample, now); err != nil {
