@@ -8,7 +8,7 @@
 //   - The record has no input, output or value of a variable. Arguments reach only the file, and no log.
 //   - The file never exceeds wire.MaxActivityRecord. A full file is replaced by its newer three quarters, with a rename.
 //   - A line that a crash has cut off damages no other line. Lines are not flushed, so a power cut can lose the last ones.
-//   - A failure to record stops no work, because people need sessions to repair a full disk. Syslog still gets its line.
+//   - A failure to record stops no work, because users need sessions to repair a full disk. Syslog still gets its line.
 //
 // The package must not know HTTP, or how sessions run.
 package activitylog

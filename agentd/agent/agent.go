@@ -6,8 +6,8 @@
 // missing socket directory never makes it exit. It reports such a state and tries again. If it hangs, it crashes
 // on purpose (see heartbeat).
 //
-// On an explicit stop, agentd creates the latch, sends the plane a final check that reports `stopping`, and
-// exits. The final check has its own deadline. Some service managers do not check the latch and would start
+// On an explicit stop, agentd creates the latch, sends the plane a final check-in that reports `stopping`, and
+// exits. The final check-in has its own deadline. Some service managers do not check the latch and would start
 // agentd again at once. With such a service manager, agentd keeps running and sends nothing.
 //
 // On a restart, agentd reports the restart to the plane. The process then replaces its program

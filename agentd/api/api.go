@@ -1,4 +1,4 @@
-// Package api serves the HTTP API of agentd on two UNIX sockets and, if a person enables it, on a
+// Package api serves the HTTP API of agentd on two UNIX sockets and, if a user enables it, on a
 // loopback TCP port.
 //
 // agent.sock is the data path. Every request needs a token. Without a valid token, every request gets the same

@@ -1,9 +1,9 @@
 // Package capacity measures the machine's resources: processors, load, free memory, free disk space and running
 // work. It must not depend on the plane or the probes.
 //
-// Checks use cached values, so a hung disk delays the next measurement but never a check (R17).
+// Check-ins use cached values, so a hung disk delays the next measurement but never a check-in (R17).
 //
-// The plane skips its database write when a check's body is unchanged, so an idle machine should keep reporting
+// The plane skips its database write when a check-in's body is unchanged, so an idle machine should keep reporting
 // the same values. Rounding alone is not enough, because a value near a rounding boundary would flip back and
 // forth. A reported value therefore changes only when the measurement is well past the boundary.
 package capacity

@@ -30,9 +30,9 @@
 //     plane still accepts the previous key or bearer token, even if the request or the answer was
 //     lost.
 //  3. The machine checks that the certificate is for the key, and writes both with one rename. Only then does
-//     it open a connection with the certificate. It tests the connection before using it for checks, so that an
-//     unreachable listener does not make a check fail.
-//  4. The machine makes a check with the certificate. The first use of the certificate makes the
+//     it open a connection with the certificate. It tests the connection before using it for check-ins, so that an
+//     unreachable listener does not make a check-in fail.
+//  4. The machine checks in with the certificate. The first use of the certificate makes the
 //     plane stop accepting the previous key or bearer token. The disk has held the key since step
 //     1.
 //  5. The machine renames certificate to certificate.previous, and certificate.next to certificate.
@@ -44,7 +44,7 @@
 // file, which replaces the old file with one rename.
 //
 // When a machine switches back to a bearer token, the plane accepts the next generation of the token before it
-// stops accepting the certificate. Once a check with that token succeeds, the file `certificate` is renamed to
+// stops accepting the certificate. Once a check-in with that token succeeds, the file `certificate` is renamed to
 // certificate.previous. The machine keeps this key because a plane restored from an older backup may know no
 // other.
 //
@@ -62,5 +62,5 @@
 // A key is presented only if the machine ID in its file matches the ID in the credential, so files copied from
 // another machine are ignored.
 //
-// The check loop calls only methods that do not use the disk (R17).
+// The check-in loop calls only methods that do not use the disk (R17).
 package certificate

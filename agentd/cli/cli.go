@@ -1,5 +1,5 @@
 // Package cli implements agentd's commands. One runs the daemon. The others install a credential, show the
-// status, and stop, start, update or remove the agent. A person runs them directly, or fleet runs them over
+// status, and stop, start, update or remove the agent. A user runs them directly, or fleet runs them over
 // SSH. They talk to the running agent through mint.sock, or read the disk if no agent is running.
 package cli
 

@@ -8,7 +8,7 @@
 // stop. Between two readings:
 //
 //	slept   = boot − monotonic   the machine was suspended and woke up
-//	stepped = wall − boot        somebody set the wall clock
+//	stepped = wall − boot        someone set the wall clock
 //
 // A virtual machine restored from a memory snapshot resumes with its old clocks and boot ID, so the restore
 // itself is invisible. It shows only when the plane's certificate appears not yet valid (see package planecert), or
@@ -20,7 +20,7 @@
 // Invariant: after a boot, a wake-up or a clock step, no connection is opened before the kernel
 // reports a synchronized clock or Settle has passed. It follows that:
 //
-//   - No check waits longer than Settle, however often the clock is set: a step during the wait
+//   - No check-in waits longer than Settle, however often the clock is set: a step during the wait
 //     does not prolong it. On a machine whose clock is never synchronized, each wait ends after
 //     Settle.
 //   - While its clock is being corrected, a machine opens no connection. It therefore neither presents a
@@ -28,7 +28,7 @@
 //   - Without such an event, no connection waits.
 //
 // The wait only delays connections. It changes no credential and refuses nothing, and it does not apply to the
-// final check before a stop. The kernel clears its synchronized status whenever the wall clock is set or the
+// final check-in before a stop. The kernel clears its synchronized status whenever the wall clock is set or the
 // machine wakes up (ntp_clear in the kernel's timekeeping code), so the status is never stale. Systems without
 // this status, such as darwin, never wait.
 //

@@ -55,7 +55,7 @@
 // # Answering a request to rotate
 //
 // The plane identifies each rotation request by its timestamp. The machine answers the request by using a
-// secret created for it. The timestamp is stored in the secret's file, so every check that presents the secret
+// secret created for it. The timestamp is stored in the secret's file, so every check-in that presents the secret
 // can name the request, even after agentd restarts or the plane is restored from a backup. A secret that was
 // staged before the request arrived does not satisfy the request. The machine first promotes that secret and
 // then creates another one (R16).
@@ -76,9 +76,9 @@
 // A failed write changes nothing that is in use, and Status.Problem reports it. The package never
 // drops a credential because the plane refused it.
 //
-// The package also keeps the plane's URL and trust roots, which a person's signed statement can
+// The package also keeps the plane's URL and trust roots, which a user's signed statement can
 // change (see move.go), and the gate token (see gate.go).
 //
-// The check loop calls only in-memory methods, such as Present, Accepted and Refused, so a slow disk never
-// delays a check (R17). Other methods, such as Advance, Install and Reload, use the disk or the network.
+// The check-in loop calls only in-memory methods, such as Present, Accepted and Refused, so a slow disk never
+// delays a check-in (R17). Other methods, such as Advance, Install and Reload, use the disk or the network.
 package credential

@@ -1,5 +1,5 @@
 // Package enroll admits a machine that fleet cannot reach over SSH. It gets a short code from the
-// plane, shows it, and waits until a logged-in person has approved it (R7). With an admission file, the person
+// plane, shows it, and waits until a logged-in user has approved it (R7). With an admission file, the user
 // has decided in advance (see Join). A copy of a disk image asks with its serial number (see Copy).
 //
 // # Secrets
@@ -16,9 +16,9 @@
 //
 // If the process ends between the approval and writing the credential, the secret is lost. Because that secret
 // was never used, the next approval may replace it (R6, R23). Once the credential is written, the next run
-// needs no approval. It only registers the service and waits for the first check.
+// needs no approval. It only registers the service and waits for the first check-in.
 //
-// The package knows nothing about terminals, command lines and service registration. It talks to the person
+// The package knows nothing about terminals, command lines and service registration. It talks to the user
 // only through the callbacks in Request.
 package enroll
 

@@ -1,8 +1,8 @@
 // Package facts collects what the machine reports about itself: its distribution, kernel, host name, time zone and boot time,
 // whether a reboot is due, and the K=V lines in a directory. It must not know the plane or the orders.
 //
-// A check uses the cached facts, so a hung disk never delays it (R17). While nothing changes on the machine, the
-// facts stay the same, because the plane writes its database whenever a check's body differs from the last one. The
+// A check-in uses the cached facts, so a hung disk never delays it (R17). While nothing changes on the machine, the
+// facts stay the same, because the plane writes its database whenever a check-in's body differs from the last one. The
 // boot time could break that: it is computed from two clocks, and so it jitters.
 package facts
 

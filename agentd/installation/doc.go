@@ -12,8 +12,8 @@
 //   - `plane.json`, `plane.next`, `plane.previous`: URL and trust roots of the plane.
 //   - `signers`: keys whose signatures the machine accepts for orders, a new URL and new roots.
 //   - `proxy.json`: the proxy, with its password.
-//   - `team-chain`: the signed lists of the machine's team, and the keys that members have added.
-//   - `team-list`: the number and the former keys of the latest list of each team.
+//   - `team-chain`: the signed member lists of the machine's team, and the keys that members have added.
+//   - `team-list`: the number and the former keys of the latest member list of each team.
 //   - `removed-signers`: when each key was last removed or narrowed, so that an older order cannot undo that.
 //   - `order-signers`: keys whose signatures the machine accepts only for orders.
 //   - `limited-signers`: limited keys, with their commands, scripts and dates.
@@ -31,10 +31,10 @@
 //   - `service/`: the script that starts the agent under plain or OpenRC, and its state.
 //   - `activity.jsonl`: who has done what. See package activitylog.
 //   - `through-sudo`: while it exists, the agent adds no block of the team's keys to authorized_keys.
-//   - `no-meetings`: while it exists, the machine refuses meetings.
+//   - `no-meetings`: while it exists, the machine refuses relayed connections.
 //   - `listen`: address of the loopback port.
-//   - `latch`: a person stopped the agent.
-//   - `drain`: a person drains the machine.
+//   - `latch`: a user stopped the agent.
+//   - `drain`: a user drains the machine.
 //   - `versions/`, `current`, `previous`, `held`: installed versions, the one that runs, the one before, and one that
 //     failed or was rolled back.
 //   - `guard`, `guard.*`: the guard, its count of crashes, and its last return to the previous version.
@@ -69,5 +69,5 @@
 //   - If another host has overwritten a machine's service, `fleet install HOST` registers a new service.
 //
 // ID derives from the machine ID that the operating system has at the first install. If XDG_DATA_HOME changes, fleet
-// finds the installation in the default place, through its systemd unit, or through the person's link.
+// finds the installation in the default place, through its systemd unit, or through the user's link.
 package installation

@@ -1,9 +1,9 @@
 // Package login gives sessions the environment variables, umask and limits of an SSH login.
 //
-// agentd is a service, so PAM and the login shell have not prepared its process. A person's SSH connection is a
+// agentd is a service, so PAM and the login shell have not prepared its process. A user's SSH connection is a
 // real login. fleet runs `agentd login` once on each connection. That command captures its own variables, umask
 // and limits (see Read) and exchanges them for a token. Every session requested with the token inherits them.
-// Two people who share an account therefore never get each other's variables. Through sudo, the gateway does the same.
+// Two users who share an account therefore never get each other's variables. Through sudo, the gateway does the same.
 //
 // Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Keep).
 //

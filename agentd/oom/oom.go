@@ -1,7 +1,7 @@
 // Package oom asks Linux to spare agentd when memory runs out, and tells whether the kernel has killed a process for
 // that reason. On other systems, its functions do nothing.
 //
-// The invariant: only agentd itself is spared. A child inherits the score, so each child that runs somebody's program
+// The invariant: only agentd itself is spared. A child inherits the score, so each child that runs someone's program
 // gets Unspare, and so does agentd before it executes another version, which may not know this rule. A unit file
 // therefore cannot set the score. Only root can lower it, so the agent of another account is not spared.
 package oom

@@ -13,7 +13,7 @@
 //  6. A key with a list of commands starts only these, and ends only the running orders that it has signed.
 //  7. An order with phases stays running, and lets only repairs start, until its session has a result. Nothing that
 //     holds new orders holds its verification or its undo, because the runner takes no part in them.
-//  8. Only a full signer opens a meeting. No blocker and no other order holds it, and it holds up none (R50).
+//  8. Only a full signer opens a relayed connection. No blocker and no other order holds it, and it holds up none (R50).
 //  9. An order starts only inside its window, and only while the machine accepts the key that wrote its work.
 //
 // # Why an order starts at most once

@@ -1,6 +1,6 @@
 // Package readiness collects the reasons why the machine cannot accept work. It
 // runs agentd-probes every few minutes, adds the blockers that agentd itself
-// detects, and keeps them in memory. The check loop therefore never waits for a
+// detects, and keeps them in memory. The check-in loop therefore never waits for a
 // probe (R17).
 //
 // Until the probes have run once, the readiness is unknown, which is not the same as "no blockers" (R15). If a

@@ -14,7 +14,7 @@
 //  3. A crash during a change leaves each key with its old rights, its new rights, or none.
 //
 // Every call rereads the files, so that a removed key is no longer accepted. Only commands that run on the machine
-// itself change them, and the signed lists of the machine's team (R49).
+// itself change them, and the signed member lists of the machine's team (R49).
 package signers
 
 import (

@@ -20,7 +20,7 @@
 //
 // Programs remove some files to turn something off, and change no other file. Such a file is never missed (File.Optional).
 //
-// A single fault loses one file. If several are missing, a person has removed them, for example to prepare a disk
+// A single fault loses one file. If several are missing, a user has removed them, for example to prepare a disk
 // image, and their copies are deleted too.
 //
 // The package must know nothing about the plane, and nothing about a file except how to recognize a valid one.

@@ -1,5 +1,5 @@
 // Package stopfile manages the files that record an explicit stop (R29) and a drain. Both survive reboot,
-// login, install, update and rollback. Only a person removes them. The service unit checks for the
+// login, install, update and rollback. Only a user removes them. The service unit checks for the
 // stop file, so that the service manager does not start agentd again.
 //
 // Stop and drain must also work when the disk is full or read-only. The latch is then kept in the

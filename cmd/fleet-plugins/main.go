@@ -2,8 +2,8 @@
 // program is much smaller than one per plugin, because all plugins need the gRPC code.
 //
 // The build runs the program as fleet-plugins to list the plugins, create the links and write plugins.lock.
-// agentd runs it to register, update and uninstall the agent, to hold a meeting, to apply a patch, and to compress a copy.
-// fleet runs it through sudo, as the gateway.
+// agentd runs it to register, update and uninstall the agent, to serve a relayed connection, to apply a patch, and to
+// compress a copy. fleet runs it through sudo, as the gateway.
 package main
 
 import "os"

@@ -1,4 +1,4 @@
-// Package depot defines what people and machines store in a depot, and sends the requests to it. A depot is
+// Package depot defines what users and machines store in a depot, and sends the requests to it. A depot is
 // storage that both reach by outbound HTTPS. The plane does not know where it is.
 //
 // # Format
@@ -14,7 +14,7 @@
 // also what a POST policy of S3 can express. The format does not depend on what a stream contains, or on its direction.
 // The stream Output has bodies of the type Part, and Fetched has the pieces of an archive.
 //
-// The files of a batch are uploaded once, to a slot with a random secret, and are sealed for a key of their own. The
+// The files of a batch are uploaded once, to a slot with a random secret, and are encrypted for a key of their own. The
 // orders contain both. A machine gets them through URLs, which the stream Index lists. For a release, the index can
 // also name a patch (see Offer).
 //
@@ -22,7 +22,7 @@
 //
 // # Invariants
 //
-//  1. The depot cannot read. It gets no private key, and every body is sealed before it leaves its writer.
+//  1. The depot cannot read. It gets no private key, and every body is encrypted before it leaves its writer.
 //  2. The depot cannot forge, alter or swap. age does not authenticate the sender, so each object has an HMAC. The
 //     slot's name and key derive from the machine's audience, which neither the depot nor the plane learns, and from
 //     the machine's ID, the order's ID and the order's expiry time. The expiry time separates two orders that have the
@@ -31,9 +31,9 @@
 //  4. A number always stands for the same range of a stream. A writer records the range before the first attempt, so it
 //     does not matter whether the storage keeps the first copy of an object or the last. The exception is
 //     Writer.ReplaceOutput, after which the first object has the whole output.
-//  5. Reading needs only the name, which cannot be guessed. Everybody who has the machine's address can derive it, and
+//  5. Reading needs only the name, which cannot be guessed. Anyone who knows the machine's audience can derive it, and
 //     needs no record of the submission.
-//  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a person's SSH
+//  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a user's SSH
 //     signature. A machine gets the token for its own slot, and cannot compute another one. In S3, a POST policy
 //     for the slot's prefix, or a presigned PUT for each object, takes the place of the token, and reading needs a
 //     presigned URL (see package s3).
@@ -44,8 +44,9 @@
 //  9. A transfer ends after silence, and never because of its size. It counts as making progress only if it gets further
 //     than before, so a server that ignores ranges or forgets uploads cannot keep it going for ever.
 //
-// Everybody who has a machine's address can compute the HMAC. A machine therefore also signs each object (Signer). A reader
-// that lacks the machine's key cannot tell its output from that of a person who has the address and can write to the depot.
+// Anyone who knows a machine's audience can compute the HMAC. A machine therefore also signs each object (Signer). A reader
+// that does not have the machine's signing key cannot tell its output from that of a user who knows the audience and can
+// write to the depot.
 //
 // # Transfers
 //
@@ -58,7 +59,7 @@
 //   - Machines compress each object of output and of fetched files from 4 KiB on, if that saves a tenth and all readers
 //     can read it. The files of a batch are not compressed.
 //   - Presigned PUT makes each order about 3 KiB larger, or 27 KiB with files to fetch. A POST policy needs 1 KiB.
-//   - In a meeting, the depot allows five minutes for one wait, and two minutes of silence on a joined stream.
+//   - In a relayed connection, the depot allows five minutes for one wait, and two minutes of silence on a joined stream.
 //
 // The package must know neither the plane nor SSH, and must not link a library for any kind of storage, because agentd
 // links it.

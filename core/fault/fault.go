@@ -1,5 +1,5 @@
 // Package fault defines the error that a fleet program reports when it exits. The error has a code for
-// programs, a message and a hint for people, and an exit code for scripts. Functions can return any error.
+// programs, a message and a hint for users, and an exit code for scripts. Functions can return any error.
 // At the end, the command line calls Of to get an Error.
 //
 // The package does not know what can fail, or who prints the error.

@@ -24,7 +24,7 @@
 //
 // The state of a command has three parts: a connection, an installation and an operation. Package steps has the first
 // two, and everything that an operation does on the machine. This package adds the SSH connections, and the operations
-// that need the plane or the person's links. Each has a file of its name: install.go, update.go, rollback.go,
+// that need the plane or the user's links. Each has a file of its name: install.go, update.go, rollback.go,
 // uninstall.go.
 //
 // The package knows nothing about command lines and terminals, or about how plugins are

@@ -1,5 +1,5 @@
 // Package mux connects a command to machines through fleet-host, the process that owns the SSH
-// connections. fleet-host listens on a private UNIX socket. Usually all commands of a person share
+// connections. fleet-host listens on a private UNIX socket. Usually all commands of a user share
 // one fleet-host, but a command can also start its own (see Open). This package contains the
 // protocol and the client. It does not import SSH.
 //

@@ -27,7 +27,7 @@
 // members can become root.
 //
 // First-party plugins are in the file plugins.lock next to the executable, which the build writes. Others are in the
-// person's lock file, or in root's vendors.lock.
+// user's lock file, or in root's vendors.lock.
 //
 // The package must know nothing about SSH, the plane or what a plugin is used for.
 package plugin

@@ -1,25 +1,25 @@
 // Package api is the HTTP interface of the plane. One table lists the routes and who is allowed to
 // call them. One place authenticates and limits requests, and one place turns errors into answers.
-// Checks are nearly all of the traffic, so check.go avoids all unnecessary work.
+// Check-ins are nearly all of the traffic, so check.go avoids all unnecessary work.
 //
 // The caller is identified by the presented secret or certificate, never by the content of a request (R13).
-// Every route that admits or deletes machines, or adds people or tokens, requires a logged-in person (R8).
+// Every route that admits or deletes machines, or adds users or tokens, requires a logged-in user (R8).
 // Nothing here stores or logs a network address, or uses one as a metric label (R18). The login limiter uses
 // only a keyed hash of the address.
 //
 // # Limits
 //
-//   - A machine's credit for changed checks, rotations, certificates and material covers two minutes of work at the
-//     floor, and one rotation every 30 seconds after that (R9).
+//   - A machine's credit for changed check-ins, rotations, certificates and shared settings covers two minutes of work
+//     at the floor, and one rotation every 30 seconds after that (R9).
 //   - A machine can upload six logs at once, and then one every 20 seconds.
 //   - The plane refuses unknown sessions, tokens and machines before it reads a large body. All bodies that have not
 //     arrived completely share 16 MiB of memory. If that is used up, the plane gives up those that arrive the slowest.
-//   - One person can use at most a sixteenth of the requests that the plane answers at the same time. All login
-//     sessions and tokens of the person count together, and further requests wait. Somebody who reads many lists slowly
-//     can therefore not stop the checks of machines.
+//   - One user can use at most a sixteenth of the requests that the plane answers at the same time. All login
+//     sessions and tokens of the user count together, and further requests wait. Someone who reads many lists slowly
+//     can therefore not stop the check-ins of machines.
 //   - A login session or token can make 10,000 changes at once, or four for each machine if that is more. After that,
 //     it can make one per second. All login sessions of one key together can make ten times as many at once, and so can
-//     all tokens of one person. All keys and tokens of one person together can make twenty times as many at once. A
+//     all tokens of one user. All keys and tokens of one user together can make twenty times as many at once. A
 //     login counts as a change. A long request counts as one more change for each KiB of its body. A login session or
 //     token can admit at most 10,000 machines at once, even if the plane has so many machines that other changes have a
 //     higher limit.

@@ -1,11 +1,11 @@
-// Package attention decides what needs a person's attention. The overview of `fleet`, the web pages and the
+// Package attention decides what needs a user's attention. The overview of `fleet`, the web pages and the
 // notifications all ask it, so that they agree. Package alertkind declares the kinds.
 //
 // The invariant: something needs attention if it has gone wrong and nobody has chosen or allowed it. A machine within the
-// silence that its label allows, an agent that a person has stopped and an order that a person has stopped need none.
+// silence that its label allows, an agent that a user has stopped and an order that a user has stopped need none.
 // A failed order needs attention until it is resolved (see store.OrderFilter.Unresolved), or its record is deleted.
 //
-// The package must not know HTTP, or how a message reaches a person.
+// The package must not know HTTP, or how a message reaches a user.
 package attention
 
 import (

@@ -1,15 +1,15 @@
-// Package checkinterval adapts the check interval to the size of the fleet, and keeps the presence of machines correct
-// while the interval changes (R9, R19). The presence limit is how long a machine can be silent before it is
+// Package checkinterval adapts the check-in interval to the size of the fleet, and keeps the presence of machines
+// correct while the interval changes (R9, R19). The presence limit is how long a machine can be silent before it is
 // considered absent.
 //
-// The invariant: a machine that checks as often as the plane asks never becomes absent, and only a check
+// The invariant: a machine that checks in as often as the plane asks never becomes absent, and only a check-in
 // makes an absent machine present. These events could break the invariant:
 //
 //   - The interval shrinks while machines are still waiting out the old one. The plane therefore records each
 //     interval before sending it, and derives the presence limit from the longest recorded interval. Once no
 //     replica sends an interval any more, it stays recorded until its presence limit has passed.
 //   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.Lapsed.
-//   - An overloaded plane refuses checks, often before it knows who sent them. A refusal is therefore treated
+//   - An overloaded plane refuses check-ins, often before it knows who sent them. A refusal is therefore treated
 //     as an outage that affects all present machines. See machine.Pace.Spared.
 //   - The plane restarts, or replicas have different settings. The record of intervals is therefore durable
 //     and shared between replicas.

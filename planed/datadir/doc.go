@@ -5,16 +5,16 @@
 // Init first writes init.json, which records the options, and finishes by linking plane.json into place. Init
 // never touches a directory that has plane.json. If a directory has init.json but no plane.json, Init was
 // interrupted, and running it again with the same options resumes the work. The second run keeps the root key
-// and certificate, because somebody may already have recorded the root's pin. It recreates everything else. A
+// and certificate, because someone may already have recorded the root's pin. It recreates everything else. A
 // lock prevents concurrent runs.
 //
 // # Files
 //
-//   - `plane.db`: the store, unless it is in PostgreSQL: machines, people, tokens, audit log. If it is lost, restore a
-//     `planed backup`. Without one, every machine must be installed again and every person invited again.
+//   - `plane.db`: the store, unless it is in PostgreSQL: machines, users, tokens, audit log. If it is lost, restore a
+//     `planed backup`. Without one, every machine must be installed again and every user invited again.
 //   - `plane.json`: URL, pin of the root, trust domain. If it is lost, the plane does not start. Restore a copy.
-//   - `root.pem`: the root certificate that machines and people trust. If it is lost, restore a copy. With another
-//     root, machines and people reject the plane.
+//   - `root.pem`: the root certificate that machines and users trust. If it is lost, restore a copy. With another
+//     root, machines and users reject the plane.
 //   - `root.key`: the root's private key. `--root-key-out` writes it elsewhere. If it is lost, the plane runs, but the
 //     intermediate cannot be renewed. Make a new root with `planed ca new-root`. Keep this key off the host.
 //   - `intermediate.pem`, `intermediate.key`: the certificate that issues all others, and its key or a `pkcs11:` URI.
@@ -27,12 +27,12 @@
 //   - `owner.invite`: invitation of an owner. It works once, for seven days. `planed recover-owner` writes a new one.
 //   - `plane.db.before-restore`: the store that the last restore replaced.
 //   - `backup.json`: the time of the last nightly backup. Without it, fleet does not warn of an old backup.
-//   - `restored.json`: keeps people out of a restored plane (package restoremark).
+//   - `restored.json`: keeps users out of a restored plane (package restoremark).
 //   - `postgres.json`: the path of the file with the connection string, while the store is in PostgreSQL. If it is
 //     lost, start with `--postgres-dsn-file`.
 //   - `migrate.lock`: the lock that a paused plane waits for.
 //   - `pace.json`: the intervals that machines may still follow. If it is lost after the interval has shrunk, machines
-//     can look absent until their next check.
+//     can look absent until their next check-in.
 //   - `clock.json`: the last time that the plane trusted its clock. If it is lost, the plane uses the time of its
 //     files.
 //   - `replica.key`: the key of the secrets that replicas share. If it is lost, copy it from another replica.

@@ -1,20 +1,20 @@
-// Package enroll contains the rules for machines that wait for a person's approval, and limits how
-// often a person can try to guess a machine's code. The functions are pure: they do no I/O and read no
+// Package enroll contains the rules for machines that wait for a user's approval, and limits how
+// often a user can try to guess a machine's code. The functions are pure: they do no I/O and read no
 // clock. A store keeps the table of waiting machines.
 //
 // # What a code allows
 //
 // A code has 40 random bits and is valid for ten minutes. It only serves to find a
-// request. Somebody who has the code and a login session can see what the machine
+// request. Someone who has the code and a login session can see what the machine
 // reports about itself, and can admit it. To collect an approval, the machine needs
-// the poll secret, which has 256 random bits and is never shown. Only people with
-// an account can therefore gain anything by guessing codes: they could admit somebody else's waiting
+// the poll secret, which has 256 random bits and is never shown. Only users with
+// an account can therefore gain anything by guessing codes: they could admit someone else's waiting
 // machine as their own. Without a login session, no code can be tried.
 //
-// At most MaxPending requests wait, and a person can enter at most MaxWrong wrong codes per hour.
+// At most MaxPending requests wait, and a user can enter at most MaxWrong wrong codes per hour.
 // The count is read and written in the transaction that looks up the code. Parallel requests, a
 // restart of the plane, another session or another replica therefore allow no additional guesses. A
-// person over the limit gets the same answer for every code. So the probability that an attacker
+// user over the limit gets the same answer for every code. So the probability that an attacker
 // with one account finds any machine within an hour, while the table is full, is at most
 //
 //	MaxWrong × MaxPending ÷ 2^40 = 20 × 4096 ÷ 2^40 ≈ 7.5 × 10⁻⁸
@@ -32,7 +32,7 @@
 //   - An attacker can also share the network of a machine. The machine polls every PollEvery. Its
 //     request is removed only if thousands of other requests arrive from that network between two of
 //     its polls. The attacker therefore needs about 750 requests per second.
-//   - A request that a person has viewed is not evicted before it expires, so it cannot disappear during
+//   - A request that a user has viewed is not evicted before it expires, so it cannot disappear during
 //     approval. Viewing a request requires its code, so an attacker cannot protect many requests in this way.
 //
 // The table is the only thing that strangers can fill. A store limits how often it writes the table, and
@@ -42,7 +42,7 @@
 //
 // A copy of a disk image has no code. It sends its request again every PollEvery, for as long as it takes, and the table
 // keeps the request for ImageLife. An eviction or a restart of the plane therefore hides the machine only until its next
-// request. A person approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
+// request. A user approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
 // The copy then rotates that credential. A second device with the same keys is told that they are taken.
 //
 // # What the answer to a code reveals

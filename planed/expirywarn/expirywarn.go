@@ -1,7 +1,7 @@
 // Package expirywarn decides which certificates of the plane and which tokens need a warning. The status, the overviews,
 // the metrics and the notifications all ask it, so they agree.
 //
-// It must not know where certificates come from, or how a warning reaches a person.
+// It must not know where certificates come from, or how a warning reaches a user.
 package expirywarn
 
 import (

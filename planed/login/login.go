@@ -1,4 +1,4 @@
-// Package login verifies that a person who logs in holds an SSH key. It issues
+// Package login verifies that a user who logs in holds an SSH key. It issues
 // nonces, verifies signatures over them, and limits the number of failed attempts from each source
 // address.
 //
@@ -12,13 +12,13 @@
 //
 // # Strangers
 //
-// Strangers (unauthenticated callers) must not be able to block a person's login. Public keys are no secret, so
-// a stranger can send any number of requests with the key of a person and a bad signature, and any number of
+// Strangers (unauthenticated callers) must not be able to block a user's login. Public keys are no secret, so
+// a stranger can send any number of requests with a user's key and a bad signature, and any number of
 // valid signatures by unknown keys.
 //
 //   - A used nonce is remembered for the key that signed it. The plane marks a nonce as used
 //     (Verifier.Use) only after it has found that the key is known. Strangers therefore fill no table,
-//     and one person's logins do not count against another's.
+//     and one user's logins do not count against another's.
 //   - Failures are counted for each source, but the count only changes how the next
 //     failure is answered. A valid signature by a known key is accepted regardless of the count.
 //   - Verifying a signature takes less than a millisecond. The exceptions are signatures

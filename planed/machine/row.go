@@ -1,13 +1,13 @@
-// Package machine defines what the plane stores about one machine, and how checks, admissions, edits and
+// Package machine defines what the plane stores about one machine, and how check-ins, admissions, edits and
 // deletions affect that record. Its functions are pure: they do no I/O and read no clock. A store loads a Row,
 // calls one method, and writes the Row and the returned audit events in one transaction. All decisions are made
 // here, so every store behaves the same.
 //
-// Three facts stay separate. Presence is computed from the age of the last check on every read. Lifecycle
-// depends on what the machine last said and whether it kept checking. Readiness depends on the blockers that it
-// last reported. No prediction is stored, such as the time of the next check (R12).
+// Three facts stay separate. Presence is computed from the age of the last check-in on every read. Lifecycle
+// depends on what the machine last said and whether it kept checking in. Readiness depends on the blockers that it
+// last reported. No prediction is stored, such as the time of the next check-in (R12).
 //
-// The package must not know about HTTP, stores, secrets or addresses. What a machine reports about itself is
+// The package must not know about HTTP, stores, secrets or network addresses. What a machine reports about itself is
 // for display and proves nothing (R13).
 package machine
 

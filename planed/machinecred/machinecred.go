@@ -8,7 +8,7 @@
 // The invariant: at least one of the secrets on the machine's disk is accepted by the
 // row. It does not have to be the newest one. The machine tries the next generation,
 // then the current one, then the previous one, so a refused secret only costs it one
-// more check. The row accepts Current and, if it is set, Next.
+// more check-in. The row accepts Current and, if it is set, Next.
 //
 // The invariant does not cover machines that were deleted, disks that were copied or
 // reverted, and a store that was restored from an old backup (see package restore).
@@ -53,7 +53,7 @@
 //     If the machine sleeps past the expiry, or an answer is lost, it needs one
 //     more request. A thief of the bearer secret cannot sign the request, and a
 //     thief of the key cannot authenticate the request.
-//   - Moving to mtls: a person's request (Toward) allows the machine to get a first
+//   - Moving to mtls: a user's request (Toward) allows the machine to get a first
 //     key certified with its bearer secret. The machine has fsynced the key before
 //     it asks. Until a certificate for it is used (UseKey), the bearer secret works
 //     as before. A lost answer, a crash or an unreachable listener therefore leaves
@@ -65,7 +65,7 @@
 //     key, and only with the bearer secret as well. The row then accepts both keys until the new one is
 //     used, as with generations of secrets.
 //   - Moving back to bearer: the machine stages generation n+1 in a request authenticated by its
-//     certificate. If a person has requested the move, the first use of n+1 enables the bearer secret
+//     certificate. If a user has requested the move, the first use of n+1 enables the bearer secret
 //     and supersedes the key, again in one write. Generation n cannot do this, because it may have been
 //     stolen long ago. Until n+1 is used, the certificate is accepted.
 //   - A superseded key is never certified again, no matter who asks. A machine

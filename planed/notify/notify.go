@@ -2,13 +2,13 @@
 //
 // # Invariants
 //
-//   - A check never waits for a notification. The code for checks does not call this package. One goroutine
+//   - A check-in never waits for a notification. The code for check-ins does not call this package. One goroutine
 //     polls the store in rounds, and holds no store lock while the operator's program runs.
 //   - Each state is reported once. A round compares the conditions of all machines with those already reported,
 //     which are saved in a file across restarts. There is therefore no queue of machine events that could
 //     overflow or become outdated.
 //   - A flapping machine is reported once, because a condition is considered over only after it has been clear
-//     for a while (see Notifier.settling). A machine has returned only if it still checks after that.
+//     for a while (see Notifier.settling). A machine has returned only if it still checks in after that.
 //   - Machines that become absent or return together are one event (see waves.go).
 //   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
 //     times. The file is written at the end of a round. A crash can therefore repeat the events of
@@ -19,15 +19,16 @@
 // # Timing
 //
 // The plane looks for events every ten seconds, and for stuck orders, paused batches and its own problems every minute.
-// The delays for machines are longer if the check interval is above 50 seconds. An expired order is reported within an hour.
+// The delays for machines are longer if the check-in interval is above 50 seconds. An expired order is reported within an
+// hour.
 //
 //   - An event for many machines waits for the rest of them: up to 50 seconds for absences, and up to six minutes for
-//     returns. It is sent even if the machines have returned meanwhile, so people learn afterwards that the plane was
+//     returns. It is sent even if the machines have returned meanwhile, so users learn afterwards that the plane was
 //     cut off.
 //   - A plane that was paused for more than ten seconds, such as a stopped process or virtual machine, treats this as a
 //     restart, and makes no machine absent.
 //
-// The package must not know HTTP or how a message reaches a person.
+// The package must not know HTTP or how a message reaches a user.
 package notify
 
 import (

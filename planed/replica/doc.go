@@ -11,7 +11,7 @@
 //     every second. The API also reloads them before any refusal that depends on them (see Member.Refresh).
 //     If the reload fails, the answer is 503.
 //   - A replica that has been unable to read or write the store for ten seconds answers every request with
-//     503 (see Member.Ready). It therefore accepts retired material for at most ten seconds.
+//     503 (see Member.Ready). It therefore accepts retired shared settings for at most ten seconds.
 //
 // These invariants do not depend on knowing which replicas are alive. That knowledge only decides how long a
 // rotation waits, and which replica sends notifications (see Duty).

@@ -3,8 +3,8 @@
 // # What a backup does not contain
 //
 // A backup does not contain later changes. If it were used unchanged, every machine and token that was deleted
-// since, and every person that was locked since, would work again. So a restore applies these changes again
-// from a copy of the audit log, which must continue the backup's hash chain. Without such a copy, a person must
+// since, and every user that was locked since, would work again. So a restore applies these changes again
+// from a copy of the audit log, which must continue the backup's hash chain. Without such a copy, a user must
 // accept that these changes are lost. Sessions, invitations, enrollments and unfinished orders are always
 // voided, because each may have been used or ended after the backup.
 //

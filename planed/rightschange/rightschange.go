@@ -6,7 +6,7 @@
 // to create a right that outlives the session or is stronger than it. These changes therefore must be signed
 // with one of the caller's keys:
 //
-//   - adding and removing keys, inviting, locking, unlocking and removing persons, and changing their roles
+//   - adding and removing keys, inviting, locking, unlocking and removing users, and changing their roles
 //   - creating and deleting automation tokens
 //   - transferring a machine
 //
@@ -23,8 +23,8 @@
 //
 // # New keys
 //
-// A key that was added to an existing person can log in at once, but cannot authorize changes in its first hour.
-// A thief who adds a key of their own therefore cannot use it at once to remove the others, and the person has
+// A key that was added to an existing user can log in at once, but cannot authorize changes in its first hour.
+// A thief who adds a key of their own therefore cannot use it at once to remove the others, and the user has
 // time to notice. Keys from an invitation vouch at once, because an owner, or an administrator on the plane's
 // host, issued the invitation.
 //

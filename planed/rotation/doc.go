@@ -1,13 +1,13 @@
-// Package rotation moves all machines from one version of a material to the next.
-// There are three materials: the gate token, the plane's URL and the trust roots.
-// One engine takes each of them through four steps:
+// Package rotation moves all machines from one version of a shared setting to the next.
+// There are three shared settings (the code calls each a Material): the gate token, the plane's URL and the trust
+// roots. One engine takes each of them through four steps:
 //
 //	widen   every running plane accepts the old and the new value
-//	roll    machines are told about the new version in the answers to their checks
+//	roll    machines are told about the new version in the responses to their check-ins
 //	prove   the plane waits until nobody has used the old value for longer than the slowest interval
 //	narrow  the plane refuses the old value, verifies the refusal, and erases the value
 //
-// The engine can be killed at any time, steps can be repeated, and two persons can
+// The engine can be killed at any time, steps can be repeated, and two users can
 // control it at once. State holds the decisions. Its methods are pure, and the
 // store saves it. Every running plane has an Engine. The Engine does what the state requires on this
 // plane, and reports the result.
@@ -16,7 +16,7 @@
 //
 // A machine that can reach the plane with the value it holds can reach it at every
 // later instant, with this value or with another one that it holds. Narrowing never
-// locks out a known machine, unless a person excluded it with --leave. After
+// locks out a known machine, unless a user excluded it with --leave. After
 // narrowing, the retired value gets a 401 everywhere.
 //
 // # Why it holds
@@ -43,10 +43,10 @@
 //   - P(m) becomes the old version again only if m presents the old value again,
 //     for example after its disk was reverted to a snapshot. If this happens before
 //     narrow, m prevents narrowing again. If it happens later, or if m was asleep
-//     or excluded, m can still fetch the material, because that needs a working
+//     or excluded, m can still fetch the setting, because that needs a working
 //     credential but no gate token. It asks for the version that it has, learns the
 //     number of the current version, fetches that, and is accepted again at the
-//     next check. So being refused costs m one interval, and m is never lost.
+//     next check-in. So being refused costs m one interval, and m is never lost.
 //   - First, the decision to narrow is made durable. Then each plane changes what
 //     it accepts in memory and verifies that it refuses the retired value. The
 //     value is erased from files only when all planes have done this. After a crash
@@ -75,7 +75,7 @@
 //   - After it is written, before its digest is in the state: the engine finds the
 //     file and records its digest.
 //   - In roll and prove, only rows change. Uses are counted in memory and written
-//     in groups, like check times, so a crash can lose the last few seconds of them. The time without
+//     in groups, like check-in times, so a crash can lose the last few seconds of them. The time without
 //     uses (Quiet) therefore starts again when the store is opened. P(m), which determines whether a
 //     machine blocks narrowing, is durable before each answer.
 //   - In narrow, the actions that were not finished are repeated, as described
@@ -85,7 +85,7 @@
 //   - The command that controls the rotation can end at any time. The plane carries on with the
 //     rotation. As long as there are stragglers, it stays in the roll step and lists them.
 //
-// If two persons start a rotation at the same time, only one rotation starts, and
+// If two users start a rotation at the same time, only one rotation starts, and
 // both control it. The audit log shows who excluded a machine.
 //
 // The package must not depend on HTTP, or know what a value is used for.

@@ -1,10 +1,10 @@
-// Package signedconfig distributes the two materials that a person signs: the URL of the plane, and the
+// Package signedconfig distributes the two shared settings that a user signs: the URL of the plane, and the
 // trust roots for its certificate. Machines accept them only because of the signature. The package
 // therefore returns signed statements unchanged and creates none. It also checks them, so that a
-// person sees a mistake early.
+// user sees a mistake early.
 //
 // Package rotation explains why a rotation is safe. These points are specific to
-// signed material:
+// signed settings:
 //
 //   - The values are kept in two places: in the store as statements, and in the data directory
 //     (plane.json and the certificate files). The rotation in the store decides which version is valid.
@@ -13,7 +13,7 @@
 //   - A machine reports which versions it uses. It reports a new version only after it
 //     has reached the plane with the new value. Narrowing depends on these reports, so it
 //     never locks out a machine that could not reach the plane with the new value.
-//   - The plane refuses checks at a retired URL, as it does for a retired gate
+//   - The plane refuses check-ins at a retired URL, as it does for a retired gate
 //     token. A machine that still uses this URL can fetch the statement there with
 //     its credential. If there is no statement to fetch, no URL is refused.
 //   - A retired root is no longer trusted for machine certificates. The plane still

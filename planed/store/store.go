@@ -1,5 +1,5 @@
 // Package store defines what the plane needs from its store. The methods correspond to the plane's operations
-// (a check, an admission, a login) rather than to tables. One implementation can therefore keep rows in memory,
+// (a check-in, an admission, a login) rather than to tables. One implementation can therefore keep rows in memory,
 // backed by one file, and another can consist of a few SQL statements. Packages machine and identity decide
 // what a change means. A store reads a row, lets those packages decide and writes the result, together with the
 // audit entries, in one transaction.
@@ -12,17 +12,17 @@
 // # Durability
 //
 // Everything is durable before a method returns, with six exceptions: the time of a machine's last
-// check, the sequence number of a plain check, the count of uses of a retiring material, the time of
-// a token's last use, a request for approval that nobody has decided, and the time at which a machine
-// last said that it still has an order. A store is allowed to collect these in memory and to write
-// them together every few seconds. A crash loses what was not written yet.
+// check-in, the sequence number of a plain check-in, the count of uses of a shared setting that is being retired, the
+// time of a token's last use, a request for approval that nobody has decided, and the time at which a machine last said
+// that it still has an order. A store is allowed to collect these in memory and to write them together every few
+// seconds. A crash loses what was not written yet.
 //
 // # Identity
 //
 // Every method that acts for a machine takes the digest of the presented secret and verifies it in the
-// transaction that makes the change (R13). Every method that acts for a person takes a machine.By and checks
-// ownership in that transaction. A change to people's rights also needs a key that vouches for it (package
-// vouch).
+// transaction that makes the change (R13). Every method that acts for a user takes a machine.By and checks
+// ownership in that transaction. A change to users's rights also needs a key that vouches for it (package
+// rightschange).
 //
 // # Limits
 //

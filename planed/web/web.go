@@ -1,13 +1,13 @@
 // Package web serves the web pages of the plane. They show machines, orders, the audit log and
-// persons, and never more than the API shows to the same person. The only change that a page can make
+// users, and never more than the API shows to the same user. The only change that a page can make
 // is to approve or deny a waiting machine. The plane renders the pages. They need no script and load
 // only one stylesheet. The size of a page does not grow with the number of machines.
 //
 // # Signing in
 //
-// A person with a login session runs fleet web, which creates a link that works once and expires after two
+// A user with a login session runs fleet web, which creates a link that works once and expires after two
 // minutes. Opening the link does not use it up, because mail scanners and previews open links too. The link
-// leads to a page with the name of the person and a button. The button always creates a new session and ignores
+// leads to a page with the name of the user and a button. The button always creates a new session and ignores
 // the session cookie that the browser sends, so an attacker cannot plant a session. The session cookie is not
 // available to scripts, cross-site requests or other hosts (__Host-, HttpOnly, SameSite=Strict). The store has
 // only its digest, and the API does not accept browser sessions.
@@ -16,7 +16,7 @@
 //
 //   - A form needs a token that is an HMAC of the browser's cookie under the plane's secret key. If the browser
 //     reports the origin of the form, that origin must be this plane. This also applies to signing in, so nobody
-//     can be signed in as another person without pressing the button with that name.
+//     can be signed in as another user without pressing the button with that name.
 //   - No page can be shown in a frame, and forms can only be sent to this plane.
 //   - Redirects lead to fixed paths that no request can change.
 //   - Everything that a machine reports is escaped by html/template, and the

@@ -1,6 +1,6 @@
 // Command lists measures the commands that find, list and delete machines, with the real fleet and
 // planed over loopback. Each command starts its own process and its own TLS connection. No machine
-// sends checks meanwhile.
+// sends check-ins meanwhile.
 //
 //	make build && go run ./contrib/bench/lists -machines 1000000 -keep /var/tmp/million
 package main

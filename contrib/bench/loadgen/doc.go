@@ -12,32 +12,32 @@
 //
 // # Wrong states
 //
-// A person asks for the overview 30 times per interval, each time on a new connection. The line `people` shows whether
-// the plane still serves people. loadgen exits with 1 if it finds a wrong state:
+// A user asks for the overview 30 times per interval, each time on a new connection. The line `people` shows whether
+// the plane still serves users. loadgen exits with 1 if it finds a wrong state:
 //
 //   - absent: The plane does not call a running machine present.
 //   - clones: The plane suspects a clone. There is none.
-//   - refused: A check gets an error other than 503 or 429.
+//   - refused: A check-in gets an error other than 503 or 429.
 //   - doubled: The plane offers an order again after it has accepted the result.
 //   - unfinished: An order, a log request or a rotation stays open after the measurement. loadgen gives up after three
 //     intervals and two minutes without progress.
 //
-// A lost answer can cause `refused`, for example in `restart`. If the first check with a new key gets no answer, a
+// A lost answer can cause `refused`, for example in `restart`. If the first check-in with a new key gets no answer, a
 // machine on mutual TLS tries its previous credential. If the plane has already switched to the new key, it answers
 // `behind` or `unauthorized`. The machine then tries its other credentials and recovers by itself.
 //
 // # Differences from a real fleet
 //
-// Each machine runs agentd's own check loop, back-off, rotation and client, with its own TLS connection and a disk in
-// memory.
+// Each machine runs agentd's own check-in loop, back-off, rotation and client, with its own TLS connection and a disk
+// in memory.
 //
 //   - A machine claims an order and reports its end, but neither decrypts nor runs it. It runs no probes.
-//   - At most 3,000 checks run at once. Several replicas together keep only 2,000 connections. loadgen needs a limit of
-//     20,000 open files.
-//   - The machines, the people and the plane share the processors, and a handshake costs the client more than the
+//   - At most 3,000 check-ins run at once. Several replicas together keep only 2,000 connections. loadgen needs a limit
+//     of 20,000 open files.
+//   - The machines, the users and the plane share the processors, and a handshake costs the client more than the
 //     plane. Latencies in a storm therefore include waits inside loadgen, also in the line `people`. To see the plane
 //     alone, time a request from another process.
 //   - 100,000 machines need 4 to 6 GB of memory in loadgen.
-//   - An interval below 10 seconds needs a test floor. With a test floor, machines do not spread their checks after a
-//     start.
+//   - An interval below 10 seconds needs a test floor. With a test floor, machines do not spread their check-ins after
+//     a start.
 package main

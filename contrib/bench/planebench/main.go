@@ -1,9 +1,9 @@
-// Command planebench measures the cost of checks with the real planed program:
+// Command planebench measures the cost of check-ins with the real planed program:
 //
-//   - CPU time of the server per check. For comparison, a Go HTTPS handler that only reads
+//   - CPU time of the server per check-in. For comparison, a Go HTTPS handler that only reads
 //     the body runs alternately with the same number of keep-alive connections.
-//   - The same with a new connection for each check.
-//   - The latency of both at 70 % of the highest rate of checks.
+//   - The same with a new connection for each check-in.
+//   - The latency of both at 70 % of the highest rate of check-ins.
 //   - With -postgres, instead of the above: the combined CPU time of planed and PostgreSQL, compared with
 //     planed on bbolt, and the rows written.
 //   - Memory (RssAnon) per machine, compared with an empty plane.
@@ -13,11 +13,11 @@
 //
 // # Fields
 //
-//   - ratio, new_connections.ratio: CPU time of a check against the handler that does nothing. With -orders, an order
-//     waits for each machine. The first differs by about 0.03 between runs.
-//   - at_70_percent.check.p99_ms: latency, counted from when each check was due.
+//   - ratio, new_connections.ratio: CPU time of a check-in against the handler that does nothing. With -orders, an
+//     order waits for each machine. The first differs by about 0.03 between runs.
+//   - at_70_percent.check.p99_ms: latency, counted from when each check-in was due.
 //   - postgres.whole_ratio: CPU time of planed and all processes of PostgreSQL against planed on bbolt. With -rate
-//     1000, the groups of checks are smaller.
+//     1000, the groups of check-ins are smaller.
 //   - postgres.rows_written_per_check: inserted, updated and deleted rows of all tables.
 package main
 

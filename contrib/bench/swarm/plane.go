@@ -1,5 +1,5 @@
 // Package swarm runs many machines in one process against planed over TLS. Each machine uses
-// the agent's code for its credential: the check loop, the client and the credential files, on
+// the agent's code for its credential: the check-in loop, the client and the credential files, on
 // a disk in memory. The machines can share connections, which saves the handshakes. Connections
 // with a client certificate are never shared.
 package swarm

@@ -2,6 +2,6 @@
 // runs on machines with their own systemd and sshd behind NAT. The tests are skipped where
 // the lab cannot run. With FLEET_LAB=required they fail instead.
 //
-// The tests use the programs as people and scripts do, and do not depend on their
+// The tests use the programs as users and scripts do, and do not depend on their
 // internals.
 package e2e

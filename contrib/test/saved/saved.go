@@ -1,5 +1,5 @@
 // Package saved encodes text in the ways that editors and shells save it. Tests use it for code that reads files
-// written by people.
+// written by users.
 package saved
 
 import (

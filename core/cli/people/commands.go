@@ -1,4 +1,4 @@
-// Package people has the commands for logins, people and tokens at the plane: login, logout, whoami, web, person and
+// Package people has the commands for logins, users and tokens at the plane: login, logout, whoami, web, person and
 // token.
 package people
 

@@ -1,5 +1,5 @@
 // Package dialer lets a context choose the network over which a client reaches a plane or a depot. A simulation uses this
-// to run many computers in one process. The package must not know what travels over a connection.
+// to run many workstations and machines in one process. The package must not know what travels over a connection.
 package dialer
 
 import (

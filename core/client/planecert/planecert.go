@@ -1,4 +1,4 @@
-// Package planecert verifies the plane's certificate for a machine, when it joins and when it checks. It does so as
+// Package planecert verifies the plane's certificate for a machine, when it joins and when it checks in. It does so as
 // crypto/tls does, with two exceptions.
 //
 // # A clock that is behind

@@ -1,5 +1,5 @@
-// Package planeclient calls the plane's API on behalf of a person or an automation token. It has one method for
-// each endpoint that such callers may use. It can also wait until a person approves a machine (AwaitApproval).
+// Package planeclient calls the plane's API on behalf of a user or an automation token. It has one method for
+// each endpoint that such callers may use. It can also wait until a user approves a machine (AwaitApproval).
 // Machines use a separate client, which is part of agentd.
 //
 // The client follows no redirects. Planes never send them, and a captive portal must not receive the session

@@ -1,4 +1,4 @@
-// Package remedy describes what a person can do about a problem, as a list of steps.
+// Package remedy describes what a user can do about a problem, as a list of steps.
 //
 // Errors and the overview carry the same steps, and Step.Lines renders them for every command. No code reads a step's
 // sentence to learn what the step does. A step that loses anything says what it loses.

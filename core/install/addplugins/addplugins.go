@@ -1,12 +1,13 @@
-// Package addplugins makes the artifact for a machine from the stock artifact and the vendors' plugins on this computer.
+// Package addplugins makes the artifact for a machine from the stock artifact and the vendors' plugins on this
+// workstation.
 //
 // An update keeps a machine's plugins (R4). This could break wherever a machine changes its artifact, so each such place
 // calls artifact.Contents.CheckKept with the machine's own files, under the install lock: an install and an update over
 // SSH, agentd update, which also serves orders, and a bundle. What the plane says about plugins can only prevent an order.
 //
-// The person's key signs only what this computer has verified: the stock artifact by its signature, and each plugin by
+// The user's key signs only what this workstation has verified: the stock artifact by its signature, and each plugin by
 // the hash in a lock file. No byte comes from a machine or from the plane. The same stock artifact and plugins give the
-// same content hash on every computer, so colleagues do not replace each other's artifacts.
+// same content hash on every workstation, so colleagues do not replace each other's artifacts.
 //
 // The package knows nothing about machines, connections and command lines.
 package addplugins

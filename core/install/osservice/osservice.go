@@ -5,7 +5,7 @@
 //
 // A registration can be interrupted and repeated. Each file is written completely or not
 // at all, the service record is written before the service is enabled, and a file that
-// already has the right content is not written again. An agent that a person has stopped
+// already has the right content is not written again. An agent that a user has stopped
 // is never started (R29).
 //
 // The package must know nothing about the plane or credentials.

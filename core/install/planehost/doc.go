@@ -3,12 +3,12 @@
 //
 // # Invariants
 //
-//   - A setup has a random ID. This computer stores it first, and the host stores it before planed runs. Only a setup with
+//   - A setup has a random ID. This workstation stores it first, and the host stores it before planed runs. Only a setup with
 //     that ID continues on a host that has a plane.
 //   - Each step can be repeated. A step waits for one that a lost connection has left running.
 //   - Root runs a program only if no other account can change it, or a directory above it.
-//   - A key is deleted on the host only after its copy is flushed to this computer's disk. No key here is ever replaced.
-//   - No secret passes through sudo, which may log its input and output. The person's account gets the files, and reads them.
+//   - A key is deleted on the host only after its copy is flushed to this workstation's disk. No key here is ever replaced.
+//   - No secret passes through sudo, which may log its input and output. The user's account gets the files, and reads them.
 //
 // The package knows planed only as an administrator does, and knows nothing of flags, questions or logins.
 package planehost

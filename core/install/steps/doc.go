@@ -5,7 +5,7 @@
 //
 //   - A Connection reaches the machine. It decides who holds the lock and how an archive travels.
 //   - An Installation is one data directory on that machine, with its versions, its service and its agent.
-//   - An operation is what the person asked for. It calls the methods of the installation in order, and records its
+//   - An operation is what the user asked for. It calls the methods of the installation in order, and records its
 //     steps in a Progress.
 //
 // Every machine carries this package, so it must not know SSH, the plane's client, or the state of a workstation.

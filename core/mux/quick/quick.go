@@ -1,12 +1,12 @@
 // Package quick implements the program fleet, and its protocol with the mux. A short command spends
 // most of its time on program startup, as library code is paged in. fleet therefore links almost no
 // libraries, and hands the command to the mux, a fleet-host that is already running and has open connections.
-// fleet itself only connects the command to the person's terminal:
+// fleet itself only connects the command to the user's terminal:
 //
 //  1. fleet sends its arguments, environment and working directory to the mux, together with the
 //     writing end of a pipe.
 //  2. The mux prepares the command. If it cannot do exactly what fleet-host would do for this
-//     person, it declines. fleet then starts fleet-host with the same arguments.
+//     user, it declines. fleet then starts fleet-host with the same arguments.
 //  3. The mux sends Begin and starts the session. A command that only reads, such as `fleet ls`,
 //     has no session. For it, the mux sends Begin when the output is ready.
 //  4. The mux writes the output to the pipe, and after it the exit code. fleet moves the output
@@ -26,17 +26,17 @@
 //     itself have their own kind of frame and do not advance this offset.
 //   - Standard output and standard error come through one pipe, so fleet writes them in the same
 //     order as the mux.
-//   - The mux never gets fleet's file descriptors 0 to 2. If the person suspends fleet with Ctrl-Z,
+//   - The mux never gets fleet's file descriptors 0 to 2. If the user suspends fleet with Ctrl-Z,
 //     the output therefore waits in the pipe. If fleet cannot write output, it writes no more of it,
 //     and reports the error to the mux.
-//   - fleet reads standard input only when the mux asks for it. A line that the person types for
+//   - fleet reads standard input only when the mux asks for it. A line that the user types for
 //     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
 //     the mux ends, fleet-host sends the part that the session has not received, so no input is
 //     repeated or lost.
 //   - fleet catches signals before it sends the frame quick.Go, which allows the session to start.
 //     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
 //     that none is lost.
-//   - Every wait has a deadline, except waiting for the command to end and waiting for the person's
+//   - Every wait has a deadline, except waiting for the command to end and waiting for the user's
 //     terminal.
 //
 // The package does not import fmt or any other package that is slow to start. It does not know

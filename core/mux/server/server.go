@@ -15,7 +15,7 @@
 //     background when the last match is a minute old.
 //   - At its limit of connections, the server closes the one that has been unused for the longest time.
 //   - Tokens are kept in memory only, and are dropped with their connection (R31).
-//   - The server closes a connection if its pins change or if the person logs out.
+//   - The server closes a connection if its pins change or if the user logs out.
 //   - Every wait has a deadline, and every buffer and list has a maximum size.
 //
 // # Life of the mux

@@ -2,7 +2,7 @@
 // fleet is allowed to run, with the SHA-256 hash and the description of each.
 //
 // The build writes a lock file next to fleet's executables, for fleet's own plugins. Vendors' plugins are in
-// the lock file of the person who installed them, or in one that root writes for all users. A plugin's
+// the lock file of the user who installed them, or in one that root writes for all users. A plugin's
 // description cannot change unless its hash changes. fleet can therefore read the description from the lock,
 // without running the plugin.
 //

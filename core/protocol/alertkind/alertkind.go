@@ -2,9 +2,9 @@
 // notifications and the metrics all read the table Kinds.
 //
 // The invariant: a row is a function of a wire.Overview, so all four agree. The plane sends only facts. fleet takes the
-// commands from its own copy of the table, so a plane cannot choose what a person runs.
+// commands from its own copy of the table, so a plane cannot choose what a user runs.
 //
-// The package must not know stores, or how a message reaches a person.
+// The package must not know stores, or how a message reaches a user.
 package alertkind
 
 import (

@@ -1,5 +1,5 @@
-// Package invitation reads and writes the file that lets a person in. Its first line is the plane's secret. Further lines have
-// a word and a value, and spare the person from typing them. The file comes from somebody whom the person trusts, so it can
+// Package invitation reads and writes the file that lets a user in. Its first line is the plane's secret. Further lines have
+// a word and a value, and spare the user from typing them. The file comes from someone whom the user trusts, so it can
 // confirm a plane, a depot and a team. Only the first line goes to the plane.
 //
 // The package must not know how a login works.

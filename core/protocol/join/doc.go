@@ -1,13 +1,13 @@
-// Package join lets a person and a machine without SSH exchange what orders need, through a plane that neither trusts.
+// Package join lets a user and a machine without SSH exchange what orders need, through a plane that neither trusts.
 //
-// The person needs the machine's order address, and the machine needs the person's public key. Both sides share a
-// secret that the plane never sees. It travels in an admission file (Admission), or from the machine's screen in the
-// second part of a long code (Code).
+// The user needs the machine's encryption key and audience (an order.Address), and the machine needs the user's public key.
+// Both sides share a secret that the plane never sees. It travels in an admission file (Admission), or from the machine's
+// screen in the second part of a long code (Code).
 //
 // # Invariant
 //
-// A computer accepts an address, and a machine accepts a signer, only from a holder of the secret. The plane can
-// withhold a sealed value, but cannot read it, alter it, or move it to another machine.
+// A workstation accepts an encryption key, and a machine accepts a signer, only from a holder of the secret. The plane can
+// withhold an encrypted value, but cannot read it, alter it, or move it to another machine.
 //
 // Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine,
 // except that of an image.
@@ -20,16 +20,17 @@
 //
 // # Where it could break
 //
-//   - Somebody who has an image can claim any serial number. With the plane, they can also read the requests of the other
+//   - Someone who has an image can claim any serial number. With the plane, they can also read the requests of the other
 //     copies, and withhold them.
-//   - The plane chooses machine IDs. It could answer with the ID of a machine that the computer already knows, so that
-//     the new address replaces that machine's. The caller must therefore refuse an ID that it knows.
-//   - A file can leak after its use. Its secret then opens nothing, because the address is also encrypted with age for
-//     a key that stays on the admitting computer. The file has neither the installation ID nor the machine's key for orders.
-//     With the plane, a team's file does open the orders for its one-time key, and the machine's address.
-//   - Somebody who has both the file and the plane can seal another address. This works only until the computer has
-//     opened an address: it then keeps that address and forgets the secret.
-//   - A person can give a long code to the plane, for example on a forged approval page. The plane can then make its
+//   - The plane chooses machine IDs. It could answer with the ID of a machine that the workstation already knows, so that
+//     the new encryption key replaces that machine's. The caller must therefore refuse an ID that it knows.
+//   - A file can leak after its use. Its secret then opens nothing, because the machine's encryption key is also encrypted
+//     with age for a key that stays on the admitting workstation. The file has neither the installation ID nor the machine's
+//     private key for orders. With the plane, a team's file does open the orders for its one-time key, and reveals the
+//     machine's encryption key and audience.
+//   - Someone who has both the file and the plane can substitute another encryption key. This works only until the
+//     workstation has decrypted a key: it then keeps that key and forgets the secret.
+//   - A user can give a long code to the plane, for example on a forged approval page. The plane can then make its
 //     own key a signer while the machine waits. The machine's screen therefore warns against it.
 //
 // The package knows neither planes, SSH nor the file system.

@@ -16,7 +16,7 @@
 //
 //	ssh-keygen -Y verify -f allowed_signers -I dana -n fleet-order@v1 -s order.sig < order.json
 //
-// For all other agents, the person signs once, in the namespace `fleet-batch@v1`. The signed message is the line
+// For all other agents, the user signs once, in the namespace `fleet-batch@v1`. The signed message is the line
 // `fleet-batch-root/v1 ROOT`, where ROOT is the root of a hash tree in hexadecimal. Each machine gets the signature,
 // the line `fleet-batch-member/v1 SALT HASH…` with 18 hashes, and its own text.
 //

@@ -1,4 +1,4 @@
-// Package restoremark keeps a plane or a depot closed to people between a restore and the administrator's command that
+// Package restoremark keeps a plane or a depot closed to users between a restore and the administrator's command that
 // brings it up to date.
 //
 // The invariant: no right in a backup opens a marked server, because its holder may have been removed since. Only a secret

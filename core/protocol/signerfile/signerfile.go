@@ -8,7 +8,7 @@
 //
 // The rights to bring files and to publish a release are written as scripts with a digest that no script has. A program
 // that knows limits but not these rights therefore grants nothing for them and keeps them in the line. A new option would
-// make it refuse a team's whole list, with the removals in it.
+// make it refuse a team's whole member list, with the removals in it.
 //
 // A key for certain machines, for fetching or for viewing has all its rights packed into the name of one such script. A
 // program that cannot read all of that name takes it for a key that may run nothing.

@@ -1,5 +1,5 @@
-// Package teamlist defines the chain of signed lists that decides who has access to a team's machines. Computers, machines
-// and the built-in depot all verify it with this package.
+// Package teamlist defines the chain of signed member lists that decides who has access to a team's machines. Workstations,
+// machines and the built-in depot all verify it with this package.
 //
 // # Invariants (R46)
 //
@@ -17,7 +17,7 @@
 //  7. No limit refuses a list that only removes or narrows.
 //
 // The chain cannot show that it has no later list. A party that has not heard of a removal believes the removed
-// administrator, and can end up on her side of a fork. Merge joins the sides, if somebody is an administrator of both.
+// administrator, and can end up on her branch of a fork. Merge joins the branches, if someone is an administrator of both.
 //
 // The package must not know where lists are stored, or how they travel. agentd links it, so it must stay small.
 package teamlist

@@ -1,4 +1,4 @@
-// Package attach connects the person's terminal, streams and signals to a session on a machine.
+// Package attach connects the user's terminal, streams and signals to a session on a machine.
 //
 // Leaving does nothing to the program (R34): neither the detach key nor a closed window sends input or ends it. A pipe or a
 // file gets all output from its first byte on, or the command fails. Only a terminal skips output, and says so.

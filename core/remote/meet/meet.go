@@ -2,14 +2,15 @@
 //
 // # Invariants
 //
-//   - Without --via-depot, only a command at a terminal for one machine asks for a meeting. The machine has no link, or
-//     SSH refuses a team member's login. A wrong host key never leads to a meeting, and neither does a link through sudo.
-//     SelectFew extends this to the machines of a small selection.
-//   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
+//   - Without --via-depot, only a command at a terminal for one machine asks for a relayed connection. The machine has no
+//     link, or SSH refuses a team member's login. A wrong host key never leads to a relayed connection, and neither does
+//     a link through sudo. SelectFew extends this to the machines of a small selection.
+//   - A stored relayed connection is tried before a new one is asked for, and needs no plane as long as its machine is at
+//     the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
-//   - A command that has begun its work asks for another meeting only while a person attends it, and only if the last one
-//     has run out. A meeting that somebody has ended or refused ends the command.
-//   - fleet renews a login only after the person has agreed.
+//   - A command that has begun its work asks for another relayed connection only while a user attends it, and only if the
+//     last one has run out. A relayed connection that someone has ended or refused ends the command.
+//   - fleet renews a login only after the user has agreed.
 //   - A command withdraws the orders that it has submitted and not used.
 //
 // The package must not know what a command asks of an agent.

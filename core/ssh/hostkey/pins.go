@@ -1,13 +1,13 @@
-// Package hostkey decides whether a server's host key is the one that a person confirmed. It stores the
-// person's pins. Matching lines in OpenSSH's known_hosts files help the person decide, but they confirm a key
-// only if the person asks for that with --trust.
+// Package hostkey decides whether a server's host key is the one that a user confirmed. It stores the
+// user's pins. Matching lines in OpenSSH's known_hosts files help the user decide, but they confirm a key
+// only if the user asks for that with --trust.
 //
 // A pin belongs to one host, port and jump chain, and holds the key and its type.
 // The SSH client offers only algorithms that fit the pin. A key of another type on the
 // server therefore causes no alarm, but a changed key of the same type always does.
-// Only Set creates a pin, after a person confirmed the key. The pins of the person's teams count too.
+// Only Set creates a pin, after a user confirmed the key. The pins of the user's teams count too.
 //
-// The package knows nothing about connections or about how a person is asked.
+// The package knows nothing about connections or about how a user is asked.
 package hostkey
 
 import (

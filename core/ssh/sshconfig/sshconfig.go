@@ -1,6 +1,6 @@
-// Package sshconfig finds out how the person's OpenSSH would connect to a host. It runs
+// Package sshconfig finds out how the user's OpenSSH would connect to a host. It runs
 // `ssh -G`, so Match, Include and Match exec work exactly as in ssh, and expands the
-// tokens that ssh -G prints unexpanded. It never writes the person's files, and knows
+// tokens that ssh -G prints unexpanded. It never writes the user's files, and knows
 // nothing about connections.
 //
 // # Why answers can be cached
@@ -14,7 +14,7 @@
 //
 //   - the ssh program (path, device, inode, size, times), and the files and variables that its libraries
 //     read, such as /etc/services and LC_ALL
-//   - the account, its home directory, and the name of this computer
+//   - the account, its home directory, and the name of this workstation
 //   - the arguments, and whether the files given with -i exist
 //   - the content, owner and mode of every configuration file, or the fact that it is missing.
 //     fleet finds the files by following each Include. If an Include contains a wildcard, the
@@ -33,7 +33,7 @@
 // vendor's ssh uses other paths, fleet still works, but without the cache.
 //
 // A file can change while ssh runs. fleet therefore computes the digest again after ssh has run,
-// and caches the answer only if the digest is still the same. If somebody has changed a file and
+// and caches the answer only if the digest is still the same. If someone has changed a file and
 // changed it back, the digest is the same, but the file has a new change time (ctime). fleet
 // compares these times too. The clock of a file system can be coarse, so that two changes get the
 // same time. An answer is therefore not cached if a file was changed in the last few seconds.

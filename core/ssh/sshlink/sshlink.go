@@ -1,4 +1,4 @@
-// Package sshlink defines a link: the SSH destination at which a person reaches a machine's agent. It must not know where
+// Package sshlink defines a link: the SSH destination at which a user reaches a machine's agent. It must not know where
 // links are stored.
 package sshlink
 

@@ -1,4 +1,4 @@
-// Package clipath computes where fleet's helper programs and sockets are on a person's computer.
+// Package clipath computes where fleet's helper programs and sockets are on a user's workstation.
 //
 // The launcher links this package and starts with every command, so the package must not import fmt, net or
 // crypto. It creates no files.

@@ -1,5 +1,5 @@
 // Package promptlock makes the commands of a pipeline take turns at the terminal. Two prompts at once would get each other's
-// answers, and one would turn the echo on while the person types a password for the other.
+// answers, and one would turn the echo on while the user types a password for the other.
 //
 // Only the foreground process group can read a terminal, so the lock belongs to the process group. A job that is
 // suspended at a prompt therefore holds up no other job. The package must not know what is asked.

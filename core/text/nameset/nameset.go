@@ -1,6 +1,6 @@
 // Package nameset sorts, folds and expands the names of machines, in the notation of ClusterShell: web-[1-3,5].
 //
-// Expand reads what Fold writes, so a person can paste one command's summary into the next command.
+// Expand reads what Fold writes, so a user can paste one command's summary into the next command.
 //
 // The package must not know where names come from.
 package nameset

@@ -1,4 +1,4 @@
-// Package naming has the plane's rules for the names and labels that people give to machines. fleet applies them too,
+// Package naming has the plane's rules for the names and labels that users give to machines. fleet applies them too,
 // so that it refuses a list of hosts before it has changed any of them.
 //
 // The package must know nothing about how a machine is stored.

@@ -1,4 +1,4 @@
-// Package parsetime reads times as people type them. It never guesses a time zone, and must not know flags.
+// Package parsetime reads times as users type them. It never guesses a time zone, and must not know flags.
 package parsetime
 
 import (

@@ -1,4 +1,4 @@
-// Package span reads durations as people type them. It must not know flags.
+// Package span reads durations as users type them. It must not know flags.
 package span
 
 import (

@@ -1,11 +1,11 @@
 // Package textfile normalizes the encodings and line endings that editors and shells produce. Every text file
-// that a person supplies passes through this package before it is parsed.
+// that a user supplies passes through this package before it is parsed.
 //
 // The invariant: files that look the same in an editor give the same bytes, in UTF-8 with LF line
 // ends. A file that has this form already stays unchanged, and lines keep their numbers.
 //
 //   - UTF-16 is recognized by its byte order mark, or by two ASCII characters at the start.
-//   - A byte order mark is removed from the start of every line, because people join files with cat.
+//   - A byte order mark is removed from the start of every line, because users join files with cat.
 //   - CR LF ends a line. A lone CR ends a line only if the file's first line also ends with a lone CR.
 //     Otherwise it is kept as data, because a script may contain a literal CR.
 //

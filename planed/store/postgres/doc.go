@@ -9,8 +9,8 @@
 //     audit log. They therefore run one at a time. If a replica hangs, the server ends its transaction.
 //   - A change skips that lock if it affects only one machine and needs no audit entry. It writes the row only
 //     if the revision has not changed since the row was read. Otherwise, it runs again with the lock.
-//   - A plain check holds no lock between round trips. It reads the machine's row in the "seen" table, and
-//     writes the row back unless another replica has changed it. In that case, the check starts over.
+//   - A plain check-in holds no lock between round trips. It reads the machine's row in the "seen" table, and
+//     writes the row back unless another replica has changed it. In that case, the check-in starts over.
 //
 // # Failures
 //
@@ -23,13 +23,13 @@
 //
 // # Load on the database
 //
-//   - Checks are grouped for up to 20 ms or 256 checks. One `SELECT` reads their machines, and one `UPDATE seen … FROM
-//     unnest(…)` records them. If another replica wrote a row in between, that check runs again.
+//   - Check-ins are grouped for up to 20 ms or 256 check-ins. One `SELECT` reads their machines, and one `UPDATE seen …
+//     FROM unnest(…)` records them. If another replica wrote a row in between, that check-in runs again.
 //   - The table `seen` is separate from `machine`, has fillfactor 50 and no index on the time. It also holds what bbolt
 //     keeps in memory: sequence numbers, the lines of clones, and the credit of the machine.
-//   - A check with an unchanged body rewrites one row of the table `seen`, within its page, and does not wait for the
-//     disk. A crash of the database can lose the check times of the last second. A changed body also rewrites the
-//     machine's row.
+//   - A check-in with an unchanged body rewrites one row of the table `seen`, within its page, and does not wait for
+//     the disk. A crash of the database can lose the check-in times of the last second. A changed body also rewrites
+//     the machine's row.
 //   - A long transaction, such as a backup, makes `seen` grow while it lasts. Autovacuum frees the space again.
 //   - Changes with an audit entry run one after the other on the whole plane. More replicas do not make them faster.
 //   - An unknown credential writes nothing. Each replica writes at most 400 requests for approval per second, and the

@@ -1,5 +1,5 @@
 // Package startcommand finds the command with which agentd starts its own service. fleet records the command during
-// an install, because a vendor's plugin is usually not on the machine when a person runs fleet start.
+// an install, because a vendor's plugin is usually not on the machine when a user runs fleet start.
 //
 // The package must know nothing about any one service manager, and never runs a command.
 package startcommand

@@ -2,7 +2,7 @@
 // account. In system scope, it creates a LaunchDaemon that runs as the account.
 //
 // The plugin has only been tested with a simulated launchctl, not on a Mac. Detect and Render
-// tell the person so.
+// tell the user so.
 //
 // launchd ignores the latch, because it has no condition like systemd's ConditionPathExists.
 // It starts a stopped agent again at the next login or boot. The agent then finds the latch

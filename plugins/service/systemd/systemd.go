@@ -9,7 +9,7 @@
 //   - Delegation also implies OOMPolicy=continue, which keeps the agent running when the kernel kills a
 //     session for lack of memory. systemd 239 has no OOMPolicy but behaves the same way by default.
 //   - Restart=always together with ConditionPathExists=! restarts the agent after any
-//     failure, but not after a person has stopped it.
+//     failure, but not after a user has stopped it.
 //
 // WatchdogSec restarts an agent that hangs. ExecStartPre and ExecStopPost run the guard (see sdk.Spec.GuardFile), which
 // therefore needs no process while the agent runs.

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package labcmd is the command line of the lab, with the commands up, down, exec and ls.
-// People and scripts use it to keep hosts running. Go tests use package lab directly.
+// Users and scripts use it to keep hosts running. Go tests use package lab directly.
 package labcmd
 
 import (

@@ -1,6 +1,6 @@
 // Package loopback runs an SSH server on 127.0.0.1 as the current user, with its own host
 // key, authorized keys and configuration. It is a substitute for package lab that needs no
-// root. People can log in only as themselves, with their own home directory and service
+// root. Users can log in only as themselves, with their own home directory and service
 // manager.
 //
 // Processes that a session has detached from itself survive the end of the server.

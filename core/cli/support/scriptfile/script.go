@@ -1,4 +1,4 @@
-// Package scriptfile reads the script that a person gives to fleet run or fleet exec, however an editor has saved it.
+// Package scriptfile reads the script that a user gives to fleet run or fleet exec, however an editor has saved it.
 package scriptfile
 
 import (

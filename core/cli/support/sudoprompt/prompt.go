@@ -1,4 +1,4 @@
-// Package sudoprompt asks the person for a sudo password, at the terminal or through SSH_ASKPASS. It must not know which
+// Package sudoprompt asks the user for a sudo password, at the terminal or through SSH_ASKPASS. It must not know which
 // hosts get the password.
 package sudoprompt
 
